@@ -356,7 +356,7 @@ pub struct StoreContents {
     pub snapshot_format: Option<Format>,
     /// Revision of the last heartbeat; 0 if there is none yet.
     pub heartbeat: Revision,
-    /// Time of the last heartbeat. The reply to [`StoreRequest::Read`] has the time of the last
-    /// batch instead, if that is later.
+    /// Time of the last heartbeat. The reply to [`StoreRequest::Read`] can have the time of the
+    /// last batch instead, if that is later.
     pub time: Option<HybridTimestamp>,
 }

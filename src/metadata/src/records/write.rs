@@ -53,10 +53,7 @@ pub fn execute_request(
                 let mut reply = contents_reply(store, &outcome.reads, StoreReply::Read);
                 if let StoreReply::Read(contents) = &mut reply {
                     contents.record = record.map(|entry| entry.value);
-                    if let Some(heartbeat) = contents.time {
-                        let later = read_later_batch_time(store, heartbeat)?;
-                        contents.time = later.or(contents.time);
-                    }
+                    contents.time = read_later_batch_time(store, contents)?.or(contents.time);
                 }
                 Ok(reply)
             })
@@ -320,14 +317,27 @@ fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
     values
 }
 
-/// The time of the last batch, if that is later than the time of the `heartbeat`.
+/// The time of the last batch, if the heartbeat may have an earlier one.
 ///
 /// A driver sends heartbeats from its takeover on, before it has read the store. If it was frozen,
-/// it so replaces the stored time by an earlier one (`own-heartbeat-hides-last-batch.toml`).
+/// they replace the stored time by an earlier one (`own-heartbeat-hides-last-batch.toml`).
+///
+/// This takes another call, for which an ordinary takeover has no time. So it is left out if the
+/// heartbeat is not of that kind, unless the leases had expired by then. The expiration of a valid
+/// lease shows a driver well enough how far cluster time has come.
 fn read_later_batch_time(
     store: &dyn Metastorage,
-    heartbeat: HybridTimestamp,
+    contents: &StoreContents,
 ) -> Result<Option<HybridTimestamp>, StoreError> {
+    let Some(heartbeat) = contents.time else {
+        return Ok(None);
+    };
+    let epoch = contents.epoch.revision;
+    let is_before_first_batch = contents.revision < epoch && epoch < contents.heartbeat;
+    let last_expiration = contents.delta_log.batch().expirations().max();
+    if !is_before_first_batch && last_expiration > Some(heartbeat) {
+        return Ok(None);
+    }
     let range = Range {
         start: size_key(heartbeat).to_vec(),
         limit: Some(1),
