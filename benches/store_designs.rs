@@ -57,7 +57,7 @@ const COLUMNS: [(&str, usize); 10] = [
     ("bytes sent", 0),
     ("received", 0),
     ("median ms", 2),
-    ("p99 ms", 2),
+    ("max ms", 2),
     ("etcd CPU ms", 2),
     ("database bytes", 0),
     ("traffic MB/day", 0),
@@ -228,7 +228,7 @@ impl Server {
             received,
             // Sorts the times.
             median(&mut times),
-            times[(times.len() * 99).div_ceil(100) - 1],
+            times[times.len() - 1],
             cpu * 1e3,
             database,
             (sent + received) * RENEWALS_PER_DAY / 1e6,

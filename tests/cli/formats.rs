@@ -401,9 +401,11 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
             "{added}"
         );
         for time in ["encode_us", "decode_us"] {
-            for figure in ["min", "median", "p99"] {
+            for figure in ["min", "median"] {
                 assert!(entry[time][figure].is_f64());
             }
+            let has_many_rounds = compared["rounds"].as_u64() >= Some(100);
+            assert_eq!(entry[time]["p99"].is_f64(), has_many_rounds);
         }
     }
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);
@@ -481,7 +483,7 @@ fn compare_reads_json_lines_and_csv() {
     assert!(table(csv).contains("2 leases, 1 table, 2 nodes, granted within 2h"));
     for (input, expected) in [
         ("\n{\"start\":1}", "line 2, start: "),
-        ("a,x,n1,1,2", "line 1, partition: "),
+        ("a,,n1,1,2", "line 1, partition: "),
     ] {
         let (code, error) = failure_of(run(&["compare", "-"], input.as_bytes()));
         assert!(code == 1 && error.contains(expected), "{error}");

@@ -1,4 +1,4 @@
-//! `leasehold compare --leases`, `--csv` and `--html`.
+//! `leasehold compare` with a list of values, `--csv` and `--html`.
 
 use std::fs;
 
@@ -8,6 +8,7 @@ use leasehold_format::model::workload::Workload;
 use crate::support::browser::Browser;
 use crate::support::command::{json_of, leasehold, stdout_of};
 use crate::support::folders::folder;
+use crate::support::reports::assert_fits_80_columns;
 
 #[test]
 fn table_csv_and_json_have_each_format_for_each_number() {
@@ -38,17 +39,94 @@ fn table_csv_and_json_have_each_format_for_each_number() {
             csv.contains(&format!("\n{leases},{format},{bytes},")),
             "{csv}"
         );
+        let (_, rest) = words.split_once(&format!(" {leases} lease")).unwrap();
+        let rows = rest.split(':').nth(1).unwrap();
+        assert!(rows.contains(&format!(" {format} {bytes} ")), "{table}");
+    }
+}
+
+#[test]
+fn each_value_of_a_list_gives_the_batch_of_that_value_alone() {
+    for (flag, values, field, numbers, title) in [
+        ("nodes", ["3", "12"], "nodes", [3, 12], "12 nodes, 50"),
+        (
+            "partitions",
+            ["1", "40"],
+            "partitions",
+            [1, 40],
+            "40 partitions per table, 80",
+        ),
+        ("age", ["0s", "1h"], "age_ms", [0, 3_600_000], "Age 1h, 50"),
+    ] {
+        let folder = folder();
+        let path = folder.path();
+        let command = format!("compare --tables 2 --{flag} {},{}", values[1], values[0]);
+        let report = json_of(path, 0, &format!("{command} --json"));
+        let results = report["results"].as_array().unwrap();
+        assert_eq!(results.len(), 10);
+        let csv = stdout_of(path, 0, &format!("{command} --csv"));
+        assert!(csv.starts_with(&format!("{field},leases,format,")), "{csv}");
+        for ((batch, value), number) in results.chunks(5).zip(values).zip(numbers) {
+            let alone = format!("compare --tables 2 --{flag} {value} --steps --json");
+            let alone = json_of(path, 0, &alone);
+            let [leases, bytes] = [&alone["leases"], &alone["compact_bytes"]];
+            assert_eq!(batch[2][field], number);
+            assert_eq!(batch[2]["bytes"], *bytes);
+            let line = format!("\n{number},{leases},compact,{bytes},");
+            assert!(csv.contains(&line), "{csv}");
+        }
+
+        let table = stdout_of(path, 0, &format!("{command} --html page.html"));
+        assert_fits_80_columns(&table);
         assert!(
-            words.contains(&format!(" {format} {leases} {bytes} ")),
+            table.starts_with("The generated workload reference, with --tables 2.\n")
+                && table.contains(&format!("\n{title} leases:\n")),
             "{table}"
         );
+        let page = fs::read_to_string(path.join("page.html")).unwrap();
+        assert_eq!(page.matches("<circle").count(), 30);
+        assert!(page.contains(title) && !page.contains("NaN"), "{page}");
     }
+}
+
+#[test]
+fn csv_without_starts_takes_its_ages_from_the_flag_and_says_so() {
+    const NOTE: &str = "The result depends on --age";
+    let folder = folder();
+    let path = folder.path();
+    let rows: Vec<_> = (0..20)
+        .map(|id| format!("orders,p{id},{}", id % 3))
+        .collect();
+    let csv = format!("table,partition,holder\n{}", rows.join("\n"));
+    fs::write(path.join("kafka.csv"), &csv).unwrap();
+    for flags in ["", "--steps", "--age 1d", "--age 5s,30d"] {
+        let command = format!("compare kafka.csv {flags}");
+        let report = stdout_of(path, 0, command.trim_end());
+        assert_fits_80_columns(&report);
+        assert!(report.contains(NOTE), "{report}");
+    }
+    for flags in ["--csv", "--csv --age 5s,30d"] {
+        let command = format!("compare kafka.csv {flags} --html page.html --force");
+        let output = leasehold(path, &command).expect_code(0);
+        assert!(output.stderr.contains(NOTE), "{output:?}");
+        let page = fs::read_to_string(path.join("page.html")).unwrap();
+        assert_eq!(page.matches(NOTE).count(), 1);
+    }
+
+    let young = json_of(path, 0, "compare kafka.csv --steps --json");
+    assert_eq!(young["assumed_starts"]["leases"], 20);
+    assert_eq!(young["assumed_starts"]["max_age_ms"], 5_000);
+    let sweep = json_of(path, 0, "compare kafka.csv --age 5s,30d --json");
+    let [first, second] = [2, 7].map(|index| sweep["results"][index]["bytes"].as_u64());
+    assert_eq!(first, young["compact_bytes"].as_u64());
+    assert!(second > first, "{sweep}");
 }
 
 #[test]
 fn wrong_arguments_are_refused_with_their_reason() {
     let folder = folder();
     fs::write(folder.path().join("my.toml"), "leases = 5").unwrap();
+    fs::write(folder.path().join("timed.csv"), "1,0,a,2026-03-20,").unwrap();
     let many: Vec<_> = (1..=21).map(|leases| leases.to_string()).collect();
     for (flags, reason) in [
         ("--leases 0", "from 1 to 4000000"),
@@ -62,10 +140,17 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--leases 5 --tables 0", "can't be spread over 0 tables"),
         ("--leases 5 --zones 1", "no lease for the tables"),
         ("--workload run --nodes 4", "--nodes has no effect"),
-        ("batch.bin --age 1d", "--age has no effect on a file"),
+        ("timed.csv --age 1d", "--age has no effect on a file"),
         ("--data . --tables 4", "--tables has no effect"),
         ("--replicas 3", "unexpected argument"),
-        ("--leases 5,6 --all", "only one number"),
+        ("--leases 5,6 --all", "give --leases only one value"),
+        ("--nodes 5,6 --steps", "give --nodes only one value"),
+        ("--leases 5,6 --age 1h,1d", "--leases and --age both have"),
+        ("--partitions 1,2 --nodes 1,2", "both have a list"),
+        ("--partitions 1,024", "`024` is not a number"),
+        ("--nodes 0,3", "whole numbers from 1"),
+        ("--age 1d,99y", "at most 50 years"),
+        ("timed.csv --nodes 1,2", "--nodes has no effect"),
         ("--leases 5 --sketches", "cannot be used with"),
         (". --data .", "cannot be used with"),
         ("http://127.0.0.1:7117", "use --url"),

@@ -62,7 +62,7 @@ fn example_adds_a_row_to_those_of_the_command() {
     );
     let text = report.to_string();
     assert!(
-        text.contains("\njson  ") && text.contains(&format!("from {} rounds", report.rounds())),
+        text.contains("\njson  ") && text.contains(&format!("of {} rounds", report.rounds())),
         "{text}"
     );
     assert_eq!(

@@ -15,10 +15,15 @@ fn batches_are_measured_and_leave_no_files() {
     let renewals: Vec<_> = ways.iter().map(|way| way["renewals"].clone()).collect();
     assert_eq!(renewals, [2, 2, 2, 2]);
     assert!(ways[0]["renewal"]["stored_bytes"].as_u64() > Some(5000));
-    let latency =
-        ["p50", "p99", "max"].map(|name| report["write_latency_us"][name].as_u64().unwrap());
+    let latency = ["p50", "max"].map(|name| report["write_latency_us"][name].as_u64().unwrap());
     assert!(latency.is_sorted());
+    assert!(report["write_latency_us"]["p99"].is_null());
     assert!(file_names(folder.path()).is_empty());
+
+    // Without a 99th percentile, a simulation takes the slowest write for it.
+    std::fs::write(folder.path().join("disk.json"), report.to_string()).unwrap();
+    let check = "check --tables 1 --for 6s --seeds 1 --store-latency disk.json --do pause-node+at+1s+for+1s";
+    json_of(folder.path(), 0, &format!("{check} --json"));
 
     let text = outputs_of(
         folder.path(),

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use leasehold_test_util::eventually;
 use serde_json::{Value, json};
@@ -36,7 +37,7 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
     assert!(report.contains(" rounds, without a store.") && !report.contains("delta"));
     assert_eq!(
         cells(&report, "format").join(" "),
-        "bytes smaller median p99 faster median p99 faster"
+        "bytes vs. naive encode vs. naive decode vs. naive"
     );
     assert_eq!(cells(&report, "naive  ")[0], "4,712,658");
     for (format, bytes, ratio) in [
@@ -45,13 +46,15 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
         ("columnar", "49,663", "95×"),
     ] {
         let cells = cells(&report, format);
-        assert_eq!(cells[..2], [bytes, ratio], "{report}");
-        assert!(
-            cells[6].ends_with('×') && cells[11].ends_with('×'),
-            "{report}"
-        );
+        assert_eq!(cells[..3], [bytes, ratio, "smaller"], "{report}");
+        for ratio in [&cells[5..7], &cells[9..11]] {
+            let is_ratio = ratio[0].ends_with('×')
+                && !ratio[0].starts_with("0.")
+                && ["faster", "slower"].contains(&ratio[1]);
+            assert!(is_ratio || ratio == ["about", "equal"], "{report}");
+        }
     }
-    assert_eq!(cells(&report, "compact+zstd").len(), 12);
+    assert_eq!(cells(&report, "compact+zstd").len(), 11);
     assert_eq!(
         cells(&report, "compact in leasehold, with lease objects").len(),
         4
@@ -75,8 +78,12 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
             "{report}"
         );
         assert!(report.contains("per day"), "{report}");
+        // The number of rounds decides whether there are columns for the 99th percentile.
+        let columns = report.lines().rfind(|line| line.starts_with("format "));
+        let times = columns.unwrap().split_whitespace().count() - 1;
+        assert!([4, 6].contains(&times), "{report}");
         for row in ["compact (borrowed)", "columnar (owned)"] {
-            assert_eq!(cells(&report, row).len(), 12, "{report}");
+            assert_eq!(cells(&report, row).len(), 2 * times, "{report}");
         }
         assert_eq!(
             report.contains("naive (borrowed)"),
@@ -150,7 +157,8 @@ fn stored_batch_is_measured_with_its_gaps_unless_they_are_too_many() {
     let folder = folder();
     for (last, is_measured) in [(1_000, true), (20_000_000, false)] {
         let csv = format!("1,0,a,1700000000,\n1,{last},b,1700000001,\n");
-        let batch = leasehold_compare::csv_leases::parse(csv.as_bytes()).unwrap();
+        let leases = leasehold_compare::csv_leases::parse(csv.as_bytes()).unwrap();
+        let batch = leases.to_batch(Duration::ZERO).unwrap();
         let bytes = leasehold::encode(leasehold::Format::Naive, &batch).unwrap();
         fs::write(folder.path().join("batch.bin"), bytes).unwrap();
         let report = stdout_of(folder.path(), 0, "compare batch.bin");

@@ -14,14 +14,15 @@ use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_ba
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use leasehold_stores::etcd_options::EtcdOptions;
 use leasehold_stores::files::create_private_directory;
+use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::args::store::BenchTarget;
 use crate::live;
 use crate::output::{
-    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print, print_json,
-    print_message, warn,
+    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, paragraph, print,
+    print_json, print_message, short_duration, warn,
 };
 use crate::output_file;
 use crate::signals::{EndSignal, Signals};
@@ -66,7 +67,7 @@ pub(crate) struct StoreBench {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     leases: Vec<u32>,
-    /// Minimum number of renewals for each row of the report
+    /// Minimum number of renewals for each row of the report. A 99th percentile needs 100
     #[arg(
         long,
         value_name = "N",
@@ -276,8 +277,9 @@ struct Cost {
 struct WriteLatency {
     #[serde(with = "as_micros")]
     p50: Duration,
+    /// `None` if there were too few renewals.
     #[serde(with = "as_micros")]
-    p99: Duration,
+    p99: Option<Duration>,
     #[serde(with = "as_micros")]
     max: Duration,
 }
@@ -298,7 +300,7 @@ impl Cost {
             stored_bytes: bytes / renewals.max(1),
             latency: WriteLatency {
                 p50: percentile(50),
-                p99: percentile(99),
+                p99: (times.len() >= MIN_SAMPLES_FOR_P99).then(|| percentile(99)),
                 max: percentile(100),
             },
             keeps_up: total < Duration::from_millis(RENEWAL_INTERVAL_MS).times(renewals),
@@ -320,7 +322,8 @@ fn to_json(rows: &[Row]) -> Value {
             "renewal": {
                 "stored_bytes": cost.stored_bytes,
                 "median_ms": millis(cost.latency.p50),
-                "p99_ms": millis(cost.latency.p99),
+                "p99_ms": cost.latency.p99.map(millis),
+                "max_ms": millis(cost.latency.max),
             },
         }),
     };
@@ -341,7 +344,8 @@ fn to_text(rows: &[Row], wide: bool) -> String {
     let cell = |format: fn(&Cost) -> String| {
         move |row: &Row| row.cost.as_ref().map_or(String::new(), format)
     };
-    let mut text = Table::of(rows)
+    let costs = || rows.iter().flat_map(|row| &row.cost);
+    let table = Table::of(rows)
         .right("leases", |row| count(row.leases.into()))
         .left("", |row| row.name.clone())
         .right("renewals", cell(|cost| count(cost.renewals)))
@@ -351,13 +355,51 @@ fn to_text(rows: &[Row], wide: bool) -> String {
             "median ms",
             cell(|cost| decimal(millis(cost.latency.p50), 2)),
         )
-        .right("p99 ms", cell(|cost| decimal(millis(cost.latency.p99), 2)))
+        .right(
+            "p99 ms",
+            cell(|cost| match cost.latency.p99 {
+                Some(p99) => decimal(millis(p99), 2),
+                None => "-".to_owned(),
+            }),
+        )
+        .only_if(costs().any(|cost| cost.latency.p99.is_some()))
         .right("max ms", cell(|cost| decimal(millis(cost.latency.max), 2)))
         .text();
+
+    let mut text = describe_problems(rows) + &table;
     text.push_str("\nEach renewal is encoded, written and synced to disk.\n");
+    if costs().any(|cost| cost.latency.p99.is_none()) {
+        text += &format!(
+            "To get a 99th percentile in each row, use --renewals {MIN_SAMPLES_FOR_P99}.\n"
+        );
+    }
     let refusals = rows.iter().filter_map(|row| row.cost.as_ref().err());
     text.extend(refusals.map(|why| format!("Not measured: {why}\n")));
     text
+}
+
+/// The paragraph that precedes the table if the store is too slow, or refuses a batch. Otherwise
+/// empty.
+fn describe_problems(rows: &[Row]) -> String {
+    let total = counted(rows.len() as u64, "case");
+    let mut sentences = Vec::new();
+    let costs = rows.iter().flat_map(|row| &row.cost);
+    if let slow @ 1.. = costs.filter(|cost| !cost.keeps_up).count() {
+        sentences.push(format!(
+            "The store is TOO SLOW in {slow} of {total}: the mean renewal takes longer than the {} \
+             between two renewals.",
+            short_duration(Duration::from_millis(RENEWAL_INTERVAL_MS))
+        ));
+    }
+    if let refused @ 1.. = rows.iter().filter(|row| row.cost.is_err()).count() {
+        sentences.push(format!(
+            "The store REFUSES the batch in {refused} of {total}."
+        ));
+    }
+    if sentences.is_empty() {
+        return String::new();
+    }
+    paragraph(&sentences.join(" ")) + "\n"
 }
 
 #[cfg(test)]
@@ -387,6 +429,24 @@ mod tests {
     fn slow_mean_does_not_keep_up() {
         let cost = |seconds: [u64; 3]| Cost::new(seconds.map(Duration::from_secs).into(), 0);
         assert!(cost([1, 1, 5]).keeps_up && !cost([1, 1, 6]).keeps_up);
+    }
+
+    #[test]
+    fn few_renewals_give_no_p99() {
+        let mut rows = [row(9, true, 1)];
+        assert!(to_text(&rows, false).contains("p99"));
+        rows[0].cost = Ok(Cost::new(vec![Duration::from_millis(1); 99], 0));
+        assert!(!to_text(&rows, false).contains("p99"));
+        assert!(to_json(&rows)["runs"][0]["ways"][0]["renewal"]["p99_ms"].is_null());
+    }
+
+    #[test]
+    fn slow_store_is_named_first() {
+        let text = to_text(&[row(9, true, 1), row(9, false, 100)], false);
+        assert!(
+            text.starts_with("The store is TOO SLOW in 1 of 2"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -2,21 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::iter;
+use std::time::Duration;
+use std::{array, iter};
 
 use csv::{ByteRecord, ReaderBuilder, Trim};
 use leasehold_format::bom::strip_bom;
-use leasehold_format::model::batch::{LeaseBatch, most_frequent};
+use leasehold_format::model::batch::{BatchError, LeaseBatch, most_frequent};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
-use leasehold_format::model::lease::Lease;
+use leasehold_format::model::lease::{Lease, LeaseRef};
 use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_text::characters;
 use leasehold_text::time::{parse_date, plausible_time};
 use thiserror::Error;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
+
+/// A file must have this number of the first [`COLUMNS`].
+const REQUIRED_COLUMNS: usize = 3;
+
+/// The position of each of the [`COLUMNS`] in a record, if the file has that column.
+type Positions = [Option<usize>; COLUMNS.len()];
+
+/// The latest start in a file without any time, milliseconds since 1970. It is fixed, so that the
+/// sizes are the same on each day.
+const ASSUMED_NOW_MS: u64 = 1_774_000_000_000;
 
 /// The characters that can separate fields. The last one wins if several fit equally well.
 const DELIMITERS: [u8; 4] = [b'|', b'\t', b';', b','];
@@ -31,16 +43,65 @@ const UNCLOSED_QUOTE: &str = "a quote is not closed on this line: close it or re
 #[error("{0}")]
 pub struct CsvError(String);
 
+/// The leases of a CSV.
+#[derive(Clone, Debug)]
+pub struct CsvLeases {
+    entries: Vec<Entry>,
+    /// Whether the file has start times, but no column for the expirations.
+    pub lacks_expiration_column: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    lease: Lease,
+    /// If the file gives no start, `lease` has the latest one that it can get.
+    has_start: bool,
+}
+
+impl CsvLeases {
+    /// The number of leases for which the file gives no start.
+    pub fn count_without_start(&self) -> usize {
+        self.entries.iter().filter(|entry| !entry.has_start).count()
+    }
+
+    /// The batch in which each lease without a start has a random age of up to `max_age`. These
+    /// ages are the same in each call.
+    pub fn to_batch(&self, max_age: Duration) -> Result<LeaseBatch, BatchError> {
+        let mut random = SplitMix64::new(0);
+        let mut leases = Vec::with_capacity(self.entries.len());
+        for entry in &self.entries {
+            let mut lease = LeaseRef::from(&entry.lease);
+            if !entry.has_start {
+                let age = random.below(max_age.millis().saturating_add(1));
+                lease.start = earlier(lease.start, age);
+            }
+            leases.push(lease);
+        }
+        LeaseBatch::from_leases(&leases)
+    }
+}
+
+/// The time this number of milliseconds earlier, but not before the first timestamp.
+fn earlier(time: HybridTimestamp, millis: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time.physical().saturating_sub(millis).max(1), 0)
+        .map_or(time, |earlier| earlier.min(time))
+}
+
 /// Reads accepted, prolongable leases from the columns `table,partition,holder,start,expiration`.
+/// The last two columns can be missing or empty.
 ///
 /// A header can have these columns in any order, and others. Each holder gets an id. Unless all
-/// tables are numbers, they are numbered in the order of their first lines. A lease without an
-/// expiration gets the common one. Commas, semicolons, tabs or `|` can separate the fields.
-pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
+/// tables are numbers, they are numbered in the order of their first lines. The same holds for the
+/// partitions of each table. A lease without an expiration gets the common one. Commas, semicolons,
+/// tabs or `|` can separate the fields.
+pub fn parse(bytes: &[u8]) -> Result<CsvLeases, CsvError> {
     let bytes = strip_bom(bytes);
     let delimiter = detect_delimiter(bytes);
     let mut parser = Parser::default();
-    let mut header = None;
+    // The offset of each partition's record.
+    let mut offsets = BTreeMap::new();
+    let mut positions = None;
+    let mut len = COLUMNS.len();
     for record in records(bytes, delimiter) {
         let Record {
             fields: record,
@@ -48,33 +109,45 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
             text,
         } = record.map_err(|error| CsvError(error.to_string()))?;
         let at = |why| CsvError(format!("line {}, {why}", line_at(bytes, offset)));
-        let (positions, len) = header.unwrap_or(([0, 1, 2, 3, 4], COLUMNS.len()));
         check_text(text, delimiter, len).map_err(at)?;
-        if header.is_none() && parser.offsets.is_empty() {
-            header = parse_header(&record)
-                .map_err(at)?
-                .map(|positions| (positions, record.len()));
-            if header.is_some() {
+        if positions.is_none() {
+            positions = parse_header(&record).map_err(at)?;
+            if positions.is_some() {
+                len = record.len();
                 continue;
             }
+            if can_be_lease(&record) {
+                len = record.len();
+            }
         }
+        let positions =
+            positions.get_or_insert_with(|| array::from_fn(|index| (index < len).then_some(index)));
         if record.len() != len {
             return Err(at(layout_error(format_args!(
                 "expected {len} fields, found {}",
                 record.len()
             ))));
         }
-        let group = parser
-            .add(positions.map(|position| record.get(position).unwrap_or_default()))
+        let values = positions.map(|position| record.get(position?));
+        let key = parser
+            .add(values.map(Option::unwrap_or_default))
             .map_err(at)?;
-        if let Some(first) = parser.offsets.insert(group, offset) {
+        if let Some(first) = offsets.insert(key, offset) {
             let first = line_at(bytes, first);
             return Err(at(format!(
                 "partition: it has a lease on line {first} already: remove one"
             )));
         }
     }
-    parser.finish().map_err(CsvError)
+    Ok(CsvLeases {
+        entries: parser.finish().map_err(CsvError)?,
+        lacks_expiration_column: matches!(positions, Some([.., Some(_), None])),
+    })
+}
+
+/// Whether a record of a file without a header has a possible number of fields.
+fn can_be_lease(record: &ByteRecord) -> bool {
+    (REQUIRED_COLUMNS..=COLUMNS.len()).contains(&record.len())
 }
 
 struct Record<'a> {
@@ -147,7 +220,7 @@ fn detect_delimiter(bytes: &[u8]) -> u8 {
         let first = records(bytes, *delimiter).next()?.ok()?.fields;
         Some((
             count_column_names(&first),
-            first.len() == COLUMNS.len(),
+            can_be_lease(&first),
             first.len(),
         ))
     };
@@ -165,20 +238,22 @@ fn count_column_names(record: &ByteRecord) -> usize {
 }
 
 /// The positions of the [`COLUMNS`], or `None` if the record is no header.
-fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
+fn parse_header(record: &ByteRecord) -> Result<Option<Positions>, String> {
     let has_number = record
         .iter()
         .any(|field| field.first().is_some_and(u8::is_ascii_digit));
-    // In a lease, only the table and the holder could have the name of a column.
-    if has_number && count_column_names(record) <= 2 {
+    // A table or a holder can have the name of a column.
+    if has_number && count_column_names(record) < REQUIRED_COLUMNS {
         return Ok(None);
     }
-    let mut positions = [0; 5];
-    for (name, position) in COLUMNS.iter().zip(&mut positions) {
+    let mut positions = Positions::default();
+    for (index, (name, position)) in COLUMNS.iter().zip(&mut positions).enumerate() {
         let is_name = |field: &[u8]| field.eq_ignore_ascii_case(name.as_bytes());
-        let found = record.iter().position(is_name);
-        *position = found.ok_or_else(|| layout_error(format_args!("no column `{name}`")))?;
-        if record.iter().skip(*position + 1).any(is_name) {
+        *position = record.iter().position(is_name);
+        if position.is_none() && index < REQUIRED_COLUMNS {
+            return Err(layout_error(format_args!("no column `{name}`")));
+        }
+        if record.iter().filter(|field| is_name(field)).count() > 1 {
             return Err(format!("two columns are named `{name}`: rename one"));
         }
     }
@@ -186,7 +261,10 @@ fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
 }
 
 fn layout_error(what: impl Display) -> String {
-    format!("{what}: write a CSV of {}", COLUMNS.join(","))
+    format!(
+        "{what}:\nwrite a CSV of {}. The times are optional",
+        COLUMNS.join(",")
+    )
 }
 
 /// The line of a record. Its offset is before the empty lines that precede it.
@@ -195,102 +273,90 @@ fn line_at(bytes: &[u8], offset: usize) -> usize {
     characters::line_at(bytes, bytes.len() - rest.len())
 }
 
+/// How a file identifies a partition within its table.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Partition {
+    Number(u32),
+    /// Any text that is not the number of a partition, such as a 64-bit id.
+    Name(String),
+}
+
+/// The values of one record.
+struct Row {
+    table: i32,
+    partition: Partition,
+    holder: Incarnation,
+    start: Option<HybridTimestamp>,
+    /// Some kinds of leases have none, such as epoch leases.
+    expiration: Option<HybridTimestamp>,
+}
+
 #[derive(Default)]
 struct Parser {
     /// Numbers from 0, in order of first appearance.
     tables: BTreeMap<String, i32>,
     holders: BTreeMap<String, Incarnation>,
-    /// The offset of each group's record.
-    offsets: BTreeMap<GroupId, usize>,
-    leases: Vec<Lease>,
-    /// Leases without an expiration, such as epoch leases. Their expiration is set at the end.
-    without_expiration: Vec<Lease>,
-    /// Whether any start can't be a date without separators.
-    has_unambiguous_start: bool,
+    rows: Vec<Row>,
+    /// For each column that has times, whether all of them can be dates without separators.
+    may_be_dates: BTreeMap<&'static str, bool>,
 }
 
 impl Parser {
-    /// Adds the lease with these values of the [`COLUMNS`].
+    /// Adds the lease with these values of the [`COLUMNS`]. Returns its table and its partition.
     fn add(
         &mut self,
         [table, partition, holder, start, expiration]: [&[u8]; 5],
-    ) -> Result<GroupId, String> {
-        const NAME: &str = "a name or a number, in UTF-8";
-        const TIME: &str = "a time like\n\
-            2026-03-20T09:30:00Z, or all digits of a Unix time in seconds or milliseconds,\n\
-            in the years 2000 to 2099";
-        for (column, value) in [("table", table), ("holder", holder)] {
-            if is_null(value) {
-                return Err(format!(
-                    "{column}: it is empty or NULL: fill it in, or remove the line"
-                ));
-            }
-            if value.iter().any(is_line_break) {
-                return Err(format!("{column}: {UNCLOSED_QUOTE}"));
-            }
-        }
-        let name = |text: &str| Some(text.to_owned());
+    ) -> Result<(i32, Partition), String> {
+        let table = parse_name("table", table)?;
         let next = self.tables.len() as i32;
-        let table = field("table", table, NAME, name)?;
         let table = *self.tables.entry(table).or_insert(next);
-        let group = field(
-            "partition",
-            partition,
-            "a number from 0 to 2^31 - 2",
-            |text| GroupId::new(GroupKind::Table, table, text.parse().ok()?).ok(),
-        )?;
-        let mut random = SplitMix64::new(self.holders.len() as u64);
-        let holder = self.holders.entry(field("holder", holder, NAME, name)?);
-        let holder = holder.or_insert_with_key(|name| Incarnation {
-            name: name.as_str().into(),
-            id: NodeId::from_halves(random.next(), random.next()),
-        });
-        self.has_unambiguous_start = self.has_unambiguous_start || !may_be_date(start);
-        let start = field("start", start, TIME, parse_timestamp)?;
-        if is_null(expiration) {
-            let lease = Lease::new(group, holder, start, start);
-            self.without_expiration.push(lease);
-            return Ok(group);
-        }
-        let expiration = field("expiration", expiration, TIME, parse_timestamp)?;
-        if expiration < start {
+        let partition = parse_name("partition", partition)?;
+        let number = partition.parse().ok();
+        let group = number.and_then(|number| GroupId::new(GroupKind::Table, table, number).ok());
+        let partition = match group {
+            Some(group) => Partition::Number(group.partition()),
+            None => Partition::Name(partition),
+        };
+        let start = self.parse_time("start", start)?;
+        let expiration = self.parse_time("expiration", expiration)?;
+        if expiration.is_some() && expiration < start {
             return Err(
                 "expiration: it is before the start: check the order of the columns".to_owned(),
             );
         }
-        self.leases
-            .push(Lease::new(group, holder, start, expiration));
-        Ok(group)
+        let mut random = SplitMix64::new(self.holders.len() as u64);
+        let holder = self.holders.entry(parse_name("holder", holder)?);
+        let holder = holder.or_insert_with_key(|name| Incarnation {
+            name: name.as_str().into(),
+            id: NodeId::from_halves(random.next(), random.next()),
+        });
+        self.rows.push(Row {
+            table,
+            partition: partition.clone(),
+            holder: holder.clone(),
+            start,
+            expiration,
+        });
+        Ok((table, partition))
     }
 
-    /// Gives the leases without an expiration the most frequent one of the others. If there is
-    /// none, or if it is before one of their starts, they expire a default lease interval after
-    /// their latest start.
-    fn add_leases_without_expiration(&mut self) {
-        let starts = self.without_expiration.iter().map(|lease| lease.start);
-        let Some(latest_start) = starts.max() else {
-            return;
-        };
-        let common = match most_frequent(self.leases.iter().map(|lease| lease.expiration)) {
-            Some((common, _)) if common >= latest_start => common,
-            _ => latest_start.plus(Timings::default().lease_interval),
-        };
-        for mut lease in self.without_expiration.drain(..) {
-            lease.expiration = common;
-            self.leases.push(lease);
+    fn parse_time(
+        &mut self,
+        column: &'static str,
+        value: &[u8],
+    ) -> Result<Option<HybridTimestamp>, String> {
+        const TIME: &str = "a time like\n\
+            2026-03-20T09:30:00Z, or all digits of a Unix time in seconds or milliseconds,\n\
+            in the years 2000 to 2099";
+        if is_null(value) {
+            return Ok(None);
         }
+        *self.may_be_dates.entry(column).or_insert(true) &= may_be_date(value);
+        field(column, value, TIME, parse_timestamp).map(Some)
     }
 
-    fn finish(mut self) -> Result<LeaseBatch, String> {
-        self.add_leases_without_expiration();
-        if self.leases.is_empty() {
-            return Err(layout_error("no leases"));
-        }
-        if !self.has_unambiguous_start {
-            let why = "start: all values look like dates without separators:\n\
-                       write them like 2026-03-20T09:30:00Z";
-            return Err(why.to_owned());
-        }
+    /// The group of each row.
+    fn groups(&self) -> Vec<GroupId> {
         // `07` is a name, because `7` can be another table.
         let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
         let ids = self
@@ -298,13 +364,90 @@ impl Parser {
             .iter()
             .map(|(name, number)| Some((*number, id(name)?)));
         let ids = ids.collect::<Option<BTreeMap<_, _>>>().unwrap_or_default();
-        for Lease { group, .. } in &mut self.leases {
-            if let Some(id) = ids.get(&group.object()) {
-                *group = GroupId::first_of(GroupKind::Table, *id).with_partition(group.partition());
+
+        // The next number for each table in which a partition has a name.
+        let mut next_numbers = BTreeMap::new();
+        for row in &self.rows {
+            if matches!(row.partition, Partition::Name(_)) {
+                next_numbers.insert(row.table, 0);
             }
         }
-        LeaseBatch::from_leases(&self.leases).map_err(|error| error.to_string())
+        let mut groups = Vec::with_capacity(self.rows.len());
+        for row in &self.rows {
+            let partition = match row.partition {
+                Partition::Number(number) if !next_numbers.contains_key(&row.table) => number,
+                _ => {
+                    let next = next_numbers.entry(row.table).or_default();
+                    *next += 1;
+                    *next - 1
+                }
+            };
+            let table = ids.get(&row.table).copied().unwrap_or(row.table);
+            groups.push(GroupId::first_of(GroupKind::Table, table).with_partition(partition));
+        }
+        groups
     }
+
+    /// Fills in the missing times.
+    ///
+    /// A missing start is at most a default lease interval before the lease's expiration. If that
+    /// is missing too, it is at most the latest start of the other leases. A missing expiration is
+    /// the most frequent one. If there is none, or if a lease would then expire before it starts,
+    /// it is a lease interval after the latest start of the leases without an expiration.
+    fn finish(self) -> Result<Vec<Entry>, String> {
+        if self.rows.is_empty() {
+            return Err(layout_error("no leases"));
+        }
+        // The expirations decide only in a file without starts.
+        let mut columns = ["start", "expiration"].into_iter();
+        if let Some((column, true)) = columns.find_map(|name| self.may_be_dates.get_key_value(name))
+        {
+            return Err(format!(
+                "{column}: all values look like dates without separators:\n\
+                 write them like 2026-03-20T09:30:00Z"
+            ));
+        }
+
+        let interval = Timings::default().lease_interval;
+        let known_start = |row: &Row| {
+            row.start
+                .or_else(|| Some(earlier(row.expiration?, interval.millis())))
+        };
+        let now = match self.rows.iter().filter_map(known_start).max() {
+            Some(latest) => latest,
+            None => HybridTimestamp::new(ASSUMED_NOW_MS, 0).map_err(|error| error.to_string())?,
+        };
+        let start_of = |row: &Row| known_start(row).unwrap_or(now);
+
+        let without_expiration = self.rows.iter().filter(|row| row.expiration.is_none());
+        let latest_start = without_expiration.map(start_of).max().unwrap_or(now);
+        let common = match most_frequent(self.rows.iter().filter_map(|row| row.expiration)) {
+            Some((common, _)) if common >= latest_start => common,
+            _ => latest_start.plus(interval),
+        };
+        let entries = self.rows.iter().zip(self.groups()).map(|(row, group)| {
+            let expiration = row.expiration.unwrap_or(common);
+            Entry {
+                lease: Lease::new(group, &row.holder, start_of(row), expiration),
+                has_start: row.start.is_some(),
+            }
+        });
+        Ok(entries.collect())
+    }
+}
+
+fn parse_name(column: &str, value: &[u8]) -> Result<String, String> {
+    if is_null(value) {
+        return Err(format!(
+            "{column}: it is empty or NULL: fill it in, or remove the line"
+        ));
+    }
+    if value.iter().any(is_line_break) {
+        return Err(format!("{column}: {UNCLOSED_QUOTE}"));
+    }
+    field(column, value, "a name or a number, in UTF-8", |text| {
+        Some(text.to_owned())
+    })
 }
 
 fn is_null(field: &[u8]) -> bool {
@@ -364,7 +507,14 @@ mod tests {
     /// Parses a CSV in which `@` stands for the first 8 digits of a time in seconds.
     fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
         let parts: Vec<_> = bytes.split(|byte| *byte == b'@').collect();
-        super::parse(&parts.join(&b"17000000"[..]))
+        let leases = super::parse(&parts.join(&b"17000000"[..]))?;
+        Ok(leases.to_batch(Duration::from_secs(60)).unwrap())
+    }
+
+    fn groups(text: &str) -> Vec<String> {
+        let batch = parse(text.as_bytes()).unwrap();
+        let groups = batch.leases().map(|lease| lease.group.to_string());
+        groups.collect()
     }
 
     #[test]
@@ -476,6 +626,42 @@ mod tests {
     }
 
     #[test]
+    fn partitions_are_numbered_in_each_table_that_has_a_named_one() {
+        assert_eq!(
+            groups("1,5,a\n1,scheduler,a\n1,0,a\n2,7,a\n3,scheduler,a\n3,-1,a\n3,9000000000,a"),
+            ["1/0", "1/1", "1/2", "2/7", "3/0", "3/1", "3/2"].map(|id| format!("table/{id}"))
+        );
+    }
+
+    #[test]
+    fn missing_start_is_within_the_age() {
+        const GIVEN: u64 = 1_700_000_050_000;
+        for (text, latest) in [
+            ("holder;partition;table\na;0;1\nb;1;1", ASSUMED_NOW_MS),
+            ("1\t0\ta\n1\t1\tb", ASSUMED_NOW_MS),
+            ("1,0,a,,\n1,1,b,NULL,NULL", ASSUMED_NOW_MS),
+            ("1,0,a,@50\n1,1,b,", GIVEN),
+            ("1,0,a,@50,@55\n1,1,b,,", GIVEN),
+            (
+                "table,partition,holder,expiration\n1,0,a,@55\n1,1,b,",
+                GIVEN,
+            ),
+        ] {
+            let batch = parse(text.as_bytes()).unwrap();
+            assert_eq!(parse(text.as_bytes()).as_ref(), Ok(&batch));
+            let starts: Vec<_> = batch.leases().map(|lease| lease.start.physical()).collect();
+            assert_ne!(starts[0], starts[1], "{text}");
+            for lease in batch.leases() {
+                assert!(latest - lease.start.physical() <= 60_000, "{text}");
+                assert_eq!(lease.expiration.physical(), latest + 5_000, "{text}");
+            }
+        }
+        let batch = parse(b"1,0,a,@50,@55\n1,1,b,,").unwrap();
+        assert_eq!(batch.leases().next().unwrap().start.physical(), GIVEN);
+        assert!(parse(b"1,0,a,,1970-01-01T00:00:01").is_ok());
+    }
+
+    #[test]
     fn stray_quote_hides_no_lease() {
         let header = "table,partition,holder,start,expiration,note";
         let rows = [
@@ -520,9 +706,13 @@ mod tests {
             (b"table,partition,holder,start,expiration", "no leases"),
             (b"1 0 a 1 2", "line 1, expected 5 fields, found 1"),
             (
-                b"1,0,a,@01,@02\r\n\r\n1,-1,a,@01,@02",
-                "line 3, partition: found `-1`",
+                b"1,0,a,@01,@02\r\n\r\n1,,a,@01,@02",
+                "line 3, partition: it is empty",
             ),
+            (b"1,x,a\n1,x,b", "line 2, partition: it has a lease"),
+            (b"1,0,a\n1,1,a,@01", "line 2, expected 3 fields"),
+            (b"topic,shard,leader\n1,0,a", "line 1, no column `table`"),
+            (b"1,0,a,,2026032009", "expiration: all values"),
             (b",0,a,@01,@02", "line 1, table: "),
             (b"1,0,\xff,@01,@02", "line 1, holder: "),
             (b"\\N,0,a,@01,@02", "line 1, table: it is empty or NULL"),

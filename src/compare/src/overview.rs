@@ -2,7 +2,7 @@
 
 use leasehold_format::codec::{Format, naive_size};
 use leasehold_metadata::counted::count;
-use leasehold_text::numbers::{against_naive, factor};
+use leasehold_text::numbers::{against_naive, size_ratio};
 use leasehold_text::wrap::paragraph;
 
 use crate::codec::{CodecResult, CodecTimes};
@@ -24,7 +24,7 @@ pub struct Overview {
     pub leases: usize,
     /// The size in `naive`, which is known even if that format can't store the batch.
     pub naive_bytes: usize,
-    /// The sizes after a month, if the leases are generated and young.
+    /// The sizes after a month, if the starts are generated and the leases are young.
     pub aged: Option<AgedSizes>,
     /// The figures behind the rows.
     pub times: CodecTimes,
@@ -47,7 +47,7 @@ impl Overview {
             match result {
                 Ok(measured) if is_naive => rows.push(TableRow::new(name, measured, None)),
                 Ok(measured) => rows.push(TableRow {
-                    smaller: factor(naive_bytes as f64 / measured.bytes as f64),
+                    size_ratio: size_ratio(measured.bytes, naive_bytes),
                     ..TableRow::new(name, measured, naive)
                 }),
                 Err(_) if is_naive && batch.first_zone().is_some() => {
@@ -84,17 +84,22 @@ impl Overview {
         }
     }
 
+    /// The table of the rows.
+    pub fn table(&self) -> String {
+        format_table("format", Format::Naive.name(), &self.rows)
+    }
+
     /// The title, the table, the number of rounds and the notes.
     pub fn text(&self) -> String {
         let rounds = self.times.rounds.count;
         self.text_with(&format!(
-            "The times are from {rounds} rounds, without a store.\n"
+            "The times are medians of {rounds} rounds, without a store.\n"
         ))
     }
 
     /// The title, the table, these lines about the times, and the notes.
     pub fn text_with(&self, lines: &str) -> String {
-        let table = format_table("format", &self.rows);
+        let table = self.table();
         let notes: String = self.notes.iter().map(|note| paragraph(note)).collect();
         format!("{}\n{table}\n{lines}{notes}", self.title)
     }

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::bom::strip_bom;
@@ -12,6 +13,7 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
@@ -19,12 +21,12 @@ use leasehold_text::characters::to_utf8;
 use leasehold_text::json_lines;
 use leasehold_text::numbers::against_naive;
 use leasehold_text::time::short_duration;
-use leasehold_text::wrap::wrapped_text;
+use leasehold_text::wrap::{paragraph, wrapped_text};
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::csv_leases;
-use crate::gaps::{Gaps, describe_gaps};
+use crate::csv_leases::{self, CsvLeases};
+use crate::gaps::{Gaps, describe_gaps, with_consecutive_partitions};
 use crate::generator::Generator;
 
 /// The default batch, which is fitted to the sizes in IGNITE-23496.
@@ -41,7 +43,11 @@ const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAX_YOUNG_AGE: Duration = Duration::from_secs(3 * 86_400);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
-/// The sizes that a generated batch has when its leases are a month old, bytes.
+/// The age of the oldest leases for which a CSV gives no start, unless the user chooses one. The
+/// workload `reference` has the same age.
+const DEFAULT_AGE: Duration = Duration::from_secs(5);
+
+/// The sizes that a batch with generated starts has when its leases are a month old, bytes.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct AgedSizes {
     /// The size in `naive`.
@@ -51,17 +57,13 @@ pub struct AgedSizes {
 }
 
 impl AgedSizes {
-    /// Generates and encodes the aged batch. `None` if the leases are not young, or if there are
-    /// none.
-    fn of(mut generator: Generator) -> Option<Self> {
-        if generator.age >= MAX_YOUNG_AGE {
+    /// Encodes the batch that `with_age` returns for an age of a month. `None` if leases of the
+    /// present `age` are not young, or if there are none.
+    fn of(age: Duration, with_age: impl FnOnce(Duration) -> Option<LeaseBatch>) -> Option<Self> {
+        if age >= MAX_YOUNG_AGE {
             return None;
         }
-        generator.age = MONTH;
-        let batch = generator
-            .generate()
-            .ok()
-            .filter(|batch| !batch.is_empty())?;
+        let batch = with_age(MONTH).filter(|batch| !batch.is_empty())?;
         let compact = codec::encode(Format::Compact.variant_for(&batch), &batch).ok()?;
         Some(Self {
             naive_bytes: codec::naive_size(&batch),
@@ -69,9 +71,37 @@ impl AgedSizes {
         })
     }
 
+    fn of_generator(mut generator: Generator) -> Option<Self> {
+        Self::of(generator.age, |age| {
+            generator.age = age;
+            generator.generate().ok()
+        })
+    }
+
     /// The saving of `compact` in words, such as `23× smaller than naive`.
     pub fn saving(self) -> String {
         against_naive(self.compact_bytes as u64, self.naive_bytes as u64)
+    }
+}
+
+/// The starts that a CSV does not give.
+#[derive(Clone, Debug, Serialize)]
+pub struct AssumedStarts {
+    /// The number of leases without a start.
+    pub leases: usize,
+    /// The highest age that these leases get, milliseconds.
+    pub max_age_ms: u64,
+    #[serde(skip)]
+    file: Arc<CsvLeases>,
+}
+
+impl AssumedStarts {
+    /// The sentence that says what the result depends on.
+    pub fn note(&self) -> String {
+        format!(
+            "The result depends on --age, because the file has no `start` for {}.",
+            counted(self.leases as u64, "lease")
+        )
     }
 }
 
@@ -84,6 +114,7 @@ pub struct Subject {
     batch: LeaseBatch,
     is_reference: bool,
     aged: Option<AgedSizes>,
+    assumed_starts: Option<AssumedStarts>,
     gaps: Option<Gaps>,
     /// Why the leases may not be those that the file was meant to have.
     problem: Option<String>,
@@ -124,7 +155,7 @@ impl Subject {
         Ok(Self {
             description: format!("The workload {name}, {origin}"),
             is_reference: sample == REFERENCE,
-            aged: Generator::of(sample).and_then(AgedSizes::of),
+            aged: Generator::of(sample).and_then(AgedSizes::of_generator),
             ..Self::new(name, batch)?
         })
     }
@@ -133,7 +164,7 @@ impl Subject {
     #[doc(hidden)]
     pub fn generate(name: &str, generator: &Generator) -> Result<Self, SubjectError> {
         // The aged batch comes first, so that only one batch is in memory.
-        let aged = AgedSizes::of(*generator);
+        let aged = AgedSizes::of_generator(*generator);
         let batch = generator
             .generate()
             .map_err(|error| SubjectError(format!("{name}: {error}")))?;
@@ -147,7 +178,8 @@ impl Subject {
     ///
     /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, or a CSV
     /// with the columns `table,partition,holder,start,expiration`. In a CSV, the partitions of each
-    /// table are renumbered from 0.
+    /// table are renumbered from 0, and they can have names. The times are optional: a lease
+    /// without a start is assumed to be up to 5 s old.
     ///
     /// # Errors
     /// If the file can't be read, is invalid, or is larger than 1 GiB. The limits of
@@ -189,14 +221,42 @@ impl Subject {
                 ..Self::checked(name, batch)?
             });
         }
+        Self::from_csv(name, Arc::new(csv_leases::parse(text)?), DEFAULT_AGE)
+    }
+
+    /// `age` is that of the oldest leases without a start.
+    fn from_csv(name: &str, file: Arc<CsvLeases>, age: Duration) -> Result<Self, Box<dyn Error>> {
         // A CSV comes from another system, whose numbers often count through the whole cluster.
         // Their gaps would hide what the formats save.
-        let mut batch = csv_leases::parse(text)?;
+        let mut batch = file.to_batch(age)?;
         let gaps = Gaps::remove_from(&mut batch);
-        Ok(Self {
-            gaps,
-            ..Self::checked(name, batch)?
-        })
+        let mut subject = Self::checked(name, batch)?;
+        subject.gaps = gaps;
+        if file.lacks_expiration_column {
+            let problem = "no column `expiration`, so all leases expire together";
+            subject.problem = Some(problem.to_owned());
+        }
+        if let leases @ 1.. = file.count_without_start() {
+            subject.aged = AgedSizes::of(age, |age| {
+                Some(with_consecutive_partitions(&file.to_batch(age).ok()?))
+            });
+            subject.assumed_starts = Some(AssumedStarts {
+                leases,
+                max_age_ms: age.millis(),
+                file,
+            });
+        }
+        Ok(subject)
+    }
+
+    /// These leases with another highest age for those whose start is assumed.
+    #[doc(hidden)]
+    pub fn with_age(&self, age: Duration) -> Result<Self, SubjectError> {
+        let Some(assumed) = &self.assumed_starts else {
+            return Ok(self.clone());
+        };
+        Self::from_csv(&self.name, Arc::clone(&assumed.file), age)
+            .map_err(|error| SubjectError(format!("{}: {error}", self.name)))
     }
 
     fn checked(name: &str, batch: LeaseBatch) -> Result<Self, Box<dyn Error>> {
@@ -215,6 +275,7 @@ impl Subject {
             batch,
             is_reference: false,
             aged: None,
+            assumed_starts: None,
             problem: None,
         })
     }
@@ -250,10 +311,29 @@ impl Subject {
         self.is_reference
     }
 
-    /// The sizes after a month, if the leases are generated and young.
+    /// The sizes after a month, if the starts are generated and the leases are young.
     #[doc(hidden)]
     pub fn aged(&self) -> Option<AgedSizes> {
         self.aged
+    }
+
+    /// The starts that the file does not give, if there are any.
+    #[doc(hidden)]
+    pub fn assumed_starts(&self) -> Option<&AssumedStarts> {
+        self.assumed_starts.as_ref()
+    }
+
+    /// The paragraph on the assumed starts and their age. It is empty if no start is assumed.
+    #[doc(hidden)]
+    pub fn assumed_starts_text(&self) -> String {
+        let Some(assumed) = &self.assumed_starts else {
+            return String::new();
+        };
+        let age = short_duration(Duration::from_millis(assumed.max_age_ms));
+        paragraph(&format!(
+            "{} The assumed ages are random, up to {age}.",
+            assumed.note()
+        ))
     }
 
     /// The gaps between the partitions of the given batch, if it has any.
@@ -275,7 +355,8 @@ impl Subject {
         Some(format!("{}: {problem}", self.name))
     }
 
-    /// The lines with which a report begins: the name, and the size of the cluster.
+    /// The lines with which a report begins: the name, the size of the cluster, and what is
+    /// assumed.
     #[doc(hidden)]
     pub fn title(&self) -> String {
         let profile = BatchProfile::of(&self.batch);
@@ -299,9 +380,10 @@ impl Subject {
             ),
         });
         format!(
-            "{}:\n{}\n",
+            "{}:\n{}\n{}",
             self.description,
-            wrapped_text(&parts.join(", "))
+            wrapped_text(&parts.join(", ")),
+            self.assumed_starts_text()
         )
     }
 }

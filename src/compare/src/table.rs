@@ -1,13 +1,13 @@
 //! [`TableRow`]: the table of bytes, times and ratios that all comparisons print.
 
 use leasehold_metadata::counted::count;
-use leasehold_text::numbers::{factor, rounded_time};
+use leasehold_text::numbers::{rounded_time, size_ratio, time_ratio};
 use leasehold_text::table::{table, widest_that_fits};
 
 use crate::timing::{Measurement, Timing};
 
-/// The part of 80 columns that the ratios and the times leave for the name and the bytes.
-const NAME_AND_BYTES_WIDTH: usize = 23;
+/// The smallest width of the name and the bytes. It aligns the tables of small batches.
+const NAME_AND_BYTES_WIDTH: usize = 21;
 
 /// The texts of one row. A figure that is unknown is empty.
 #[derive(Clone, Debug, Default)]
@@ -16,8 +16,8 @@ pub struct TableRow {
     pub name: String,
     /// The size.
     pub bytes: String,
-    /// The size of the baseline, divided by the size of this row.
-    pub smaller: String,
+    /// The size compared with the baseline, such as `37× smaller`.
+    pub size_ratio: String,
     /// The time to encode.
     pub encode: TimeCells,
     /// The time to decode.
@@ -29,19 +29,16 @@ pub struct TableRow {
 pub struct TimeCells {
     /// The median, with its unit.
     pub median: String,
-    /// The 99th percentile, with its unit.
-    pub p99: String,
-    /// The median of the baseline, divided by this median.
-    pub faster: String,
+    /// The median compared with the baseline, such as `16× slower`.
+    pub ratio: String,
 }
 
 impl TimeCells {
     fn new(time: Timing, baseline: Option<Timing>) -> Self {
-        let faster = baseline.map(|baseline| factor(baseline.median / time.median));
+        let ratio = baseline.map(|baseline| time_ratio(time.median, baseline.median));
         Self {
             median: rounded_time(time.median),
-            p99: rounded_time(time.p99),
-            faster: faster.unwrap_or_default(),
+            ratio: ratio.unwrap_or_default(),
         }
     }
 }
@@ -49,12 +46,11 @@ impl TimeCells {
 impl TableRow {
     /// Without a baseline, the row has no ratios.
     pub fn new(name: &str, measured: &Measurement, baseline: Option<&Measurement>) -> Self {
-        let smaller =
-            baseline.map(|baseline| factor(baseline.bytes as f64 / measured.bytes as f64));
+        let ratio = baseline.map(|baseline| size_ratio(measured.bytes, baseline.bytes));
         Self {
             name: name.to_owned(),
             bytes: count(measured.bytes as u64),
-            smaller: smaller.unwrap_or_default(),
+            size_ratio: ratio.unwrap_or_default(),
             encode: TimeCells::new(measured.encode, baseline.map(|baseline| baseline.encode)),
             decode: TimeCells::new(measured.decode, baseline.map(|baseline| baseline.decode)),
         }
@@ -72,9 +68,9 @@ impl TableRow {
     }
 }
 
-/// Formats the rows, with `heading` above their names. Leaves out the p99 if the table would not
-/// fit 80 columns.
-pub fn format_table(heading: &str, rows: &[TableRow]) -> String {
+/// Formats the rows, with `heading` above their names. The ratios are relative to the row named
+/// `baseline`. Leaves out those of the sizes if the table would not fit 80 columns.
+pub fn format_table(heading: &str, baseline: &str, rows: &[TableRow]) -> String {
     // The name and the bytes share a column, so that the large size of `naive` can use the room
     // beside its short name.
     let mut width = NAME_AND_BYTES_WIDTH;
@@ -85,24 +81,22 @@ pub fn format_table(heading: &str, rows: &[TableRow]) -> String {
         let rest = width.saturating_sub(name.chars().count());
         format!("{name}{bytes:>rest$}")
     };
-    let first_header = format!("\n{}", first_cell(heading, "bytes"));
-    widest_that_fits(|has_p99| {
-        let mut header = vec![first_header.as_str(), "\nsmaller"];
-        for median in ["encode\nmedian", "decode\nmedian"] {
-            header.push(median);
-            if has_p99 {
-                header.push("\np99");
-            }
-            header.push("\nfaster");
+    let first_header = first_cell(heading, "bytes");
+    let ratio_header = format!("vs. {baseline}");
+    widest_that_fits(|has_size_ratio| {
+        let mut header = vec![first_header.as_str()];
+        if has_size_ratio {
+            header.push(&ratio_header);
         }
+        header.extend(["encode", &ratio_header, "decode", &ratio_header]);
         let lines = rows.iter().map(|row| {
-            let mut cells = vec![first_cell(&row.name, &row.bytes), row.smaller.clone()];
+            let mut cells = vec![first_cell(&row.name, &row.bytes)];
+            if has_size_ratio {
+                cells.push(row.size_ratio.clone());
+            }
             for time in [&row.encode, &row.decode] {
                 cells.push(time.median.clone());
-                if has_p99 {
-                    cells.push(time.p99.clone());
-                }
-                cells.push(time.faster.clone());
+                cells.push(time.ratio.clone());
             }
             cells
         });
@@ -118,7 +112,7 @@ mod tests {
         let timing = |median| Timing {
             min: 0.1,
             median,
-            p99: 0.95,
+            p99: Some(0.95),
         };
         let measured = |bytes, encode, decode| Measurement {
             bytes,
@@ -132,22 +126,24 @@ mod tests {
     }
 
     #[test]
-    fn ratios_compare_medians_and_are_below_1_for_a_slower_format() {
-        let expected = "
-format            bytes  smaller  median     p99  faster  median     p99  faster
-naive       185,000,000           400 ms  950 ms          900 ms  950 ms
-compact+zstd  5,000,000      37×  800 ms  950 ms   0.50×  200 ms  950 ms    4.5×
+    fn ratios_compare_medians_and_say_their_direction() {
+        let expected = "\
+format            bytes    vs. naive  encode    vs. naive  decode    vs. naive
+naive       185,000,000               400 ms               900 ms
+compact+zstd  5,000,000  37× smaller  800 ms  2.0× slower  200 ms  4.5× faster
 ";
-        let text = format_table("format", &rows(185_000_000, 5_000_000));
-        assert!(text.ends_with(expected), "{text}");
+        let text = format_table("format", "naive", &rows(185_000_000, 5_000_000));
+        assert_eq!(text, expected);
     }
 
     #[test]
     fn largest_figures_fit_80_columns() {
-        let text = format_table("format", &rows(711_680_764, 711_680_764));
-        assert!(
-            text.lines().all(|line| line.chars().count() <= 80),
-            "{text}"
-        );
+        for bytes in [711_680_764, 100_000_000, 10] {
+            let text = format_table("format", "naive", &rows(711_680_764, bytes));
+            assert!(
+                text.lines().all(|line| line.chars().count() <= 80),
+                "{text}"
+            );
+        }
     }
 }

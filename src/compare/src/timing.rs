@@ -6,6 +6,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
@@ -27,8 +28,8 @@ pub struct Timing {
     pub min: f64,
     /// Seconds.
     pub median: f64,
-    /// The 99th percentile by nearest rank, seconds. With fewer than 100 rounds it is the maximum.
-    pub p99: f64,
+    /// The 99th percentile by nearest rank, seconds. `None` with fewer than 100 rounds.
+    pub p99: Option<f64>,
 }
 
 impl Timing {
@@ -38,7 +39,8 @@ impl Timing {
         Self {
             min: at(0),
             median: at(samples.len() / 2),
-            p99: at((samples.len() * 99).div_ceil(100).saturating_sub(1)),
+            p99: (samples.len() >= MIN_SAMPLES_FOR_P99)
+                .then(|| at((samples.len() * 99).div_ceil(100) - 1)),
         }
     }
 }
@@ -210,7 +212,10 @@ mod tests {
     #[test]
     fn p99_leaves_out_one_sample_in_a_hundred() {
         let p99 = |samples: u32| Timing::of((1..=samples).map(f64::from).collect()).p99;
-        assert_eq!([0, 5, 99, 100, 301].map(p99), [0.0, 5.0, 99.0, 99.0, 298.0]);
+        assert_eq!(
+            [0, 5, 99, 100, 301].map(p99),
+            [None, None, None, Some(99.0), Some(298.0)]
+        );
     }
 
     #[test]

@@ -2,6 +2,12 @@
 
 use leasehold_metadata::counted::count;
 
+/// No report shows a 99th percentile of fewer samples, because it would be their maximum.
+pub const MIN_SAMPLES_FOR_P99: usize = 100;
+
+/// Two figures count as equal if the larger one is less than this multiple of the smaller one.
+const MIN_RATIO: f64 = 1.05;
+
 /// A number with `digits` decimal places and thousands separators.
 pub fn decimal(number: f64, digits: usize) -> String {
     let text = format!("{number:.digits$}");
@@ -33,15 +39,34 @@ pub fn factor(ratio: f64) -> String {
     format!("{number}×")
 }
 
+/// Compares a value with a baseline, with a ratio that is never below 1. `less` or `more` follows
+/// the ratio. `None` if the values are about equal.
+fn compare(value: f64, baseline: f64, less: &str, more: &str) -> Option<String> {
+    let (ratio, word) = if value < baseline {
+        (baseline / value, less)
+    } else {
+        (value / baseline, more)
+    };
+    (ratio >= MIN_RATIO).then(|| format!("{} {word}", factor(ratio)))
+}
+
+/// Compares a size with a baseline: `29× smaller`, `2.0× larger` or `about equal`.
+pub fn size_ratio(bytes: usize, baseline: usize) -> String {
+    compare(bytes as f64, baseline as f64, "smaller", "larger")
+        .unwrap_or_else(|| "about equal".to_owned())
+}
+
+/// Compares a time with a baseline: `4.5× faster`, `16× slower` or `about equal`.
+pub fn time_ratio(time: f64, baseline: f64) -> String {
+    compare(time, baseline, "faster", "slower").unwrap_or_else(|| "about equal".to_owned())
+}
+
 /// Compares a size with the size in the naive format: `29× smaller than naive`.
 pub fn against_naive(bytes: u64, naive_bytes: u64) -> String {
-    let ratio = naive_bytes.max(1) as f64 / bytes.max(1) as f64;
-    if ratio >= 1.05 {
-        format!("{} smaller than naive", factor(ratio))
-    } else if 1.0 / ratio >= 1.05 {
-        format!("{} larger than naive", factor(1.0 / ratio))
-    } else {
-        "about as large as naive".to_owned()
+    let [bytes, naive_bytes] = [bytes, naive_bytes].map(|bytes| bytes.max(1) as f64);
+    match compare(bytes, naive_bytes, "smaller", "larger") {
+        Some(ratio) => format!("{ratio} than naive"),
+        None => "about as large as naive".to_owned(),
     }
 }
 
@@ -99,6 +124,16 @@ mod tests {
         assert_eq!(against_naive(100, 2_910), "29× smaller than naive");
         assert_eq!(against_naive(1_001, 1_000), "about as large as naive");
         assert_eq!(against_naive(300, 100), "3.0× larger than naive");
+    }
+
+    #[test]
+    fn ratio_is_never_below_1() {
+        let times = [16.0, 1.02, 0.98, 0.25].map(|time| time_ratio(time, 1.0));
+        assert_eq!(
+            times,
+            ["16× slower", "about equal", "about equal", "4.0× faster"]
+        );
+        assert_eq!(size_ratio(200, 100), "2.0× larger");
     }
 
     #[test]

@@ -115,6 +115,10 @@ fn form(line: &str, varying: Varying) -> String {
         return line.to_owned();
     }
     let is_unit = |token: &&str| TIME_UNITS.contains(token);
+    // The direction of a ratio of times varies with the times.
+    let line = line
+        .replace("about equal", "1× faster")
+        .replace("× slower", "× faster");
     let tokens = tokens(line.trim());
     let mut rest = &tokens[..];
     let mut form = String::new();
@@ -219,6 +223,14 @@ fn ratios_and_rounds_are_measurements_but_sizes_are_not() {
     };
     assert!(is_accepted("126,503 1.1 ms 11× in 87 rounds"));
     assert!(!is_accepted("126,504 990 µs 9.8× in 301 rounds"));
+}
+
+#[test]
+fn direction_is_a_measurement_for_times_but_not_for_sizes() {
+    let is_accepted = |line| line_matches("37× smaller 1.2× faster", line, Varying::Measurements);
+    assert!(is_accepted("37× smaller 1.1× slower"));
+    assert!(is_accepted("37× smaller about equal"));
+    assert!(!is_accepted("37× larger 1.2× faster"));
 }
 
 #[test]

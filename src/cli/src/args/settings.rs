@@ -132,7 +132,10 @@ pub(crate) fn add_flags(command: Command) -> Command {
         };
         let default = describe_default(&command_name, key, &defaults);
         let help = format!("{}{only} [default: {default}]", key.help());
-        let is_list = command_name == "plan" && name == "model";
+        let is_list = matches!(
+            (command_name.as_str(), name),
+            ("plan", "model") | ("compare", "nodes" | "partitions")
+        );
         flag(name, value_name, help)
             .hide_short_help(!is_main_flag(&command_name, name))
             .value_delimiter(is_list.then_some(','))
@@ -175,7 +178,11 @@ fn read_latency(file: &str) -> Result<String, String> {
     })?;
     let report: Value = serde_json::from_str(&text).unwrap_or_default();
     match ["p50", "p99", "max"].map(|name| report["write_latency_us"][name].as_u64()) {
-        [Some(p50), Some(p99), Some(max)] => Ok(format!("p50={p50}us,p99={p99}us,max={max}us")),
+        [Some(p50), p99, Some(max)] => {
+            // A report of few renewals has no 99th percentile.
+            let p99 = p99.unwrap_or(max);
+            Ok(format!("p50={p50}us,p99={p99}us,max={max}us"))
+        }
         _ => Err(
             "the file has no `write_latency_us`: write it with `leasehold store-bench --json`"
                 .to_owned(),

@@ -8,6 +8,7 @@ use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
+use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::basis::object_noun;
@@ -165,6 +166,13 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
     ]
 }
 
+/// The 99th percentile, if there are enough values for one.
+fn p99(values: &Distribution) -> Option<Duration> {
+    values
+        .percentile(99.0)
+        .filter(|_| values.count() >= MIN_SAMPLES_FOR_P99 as u64)
+}
+
 /// A table of times and tables of counts. Rows without a value are left out.
 pub(crate) fn to_text(measures: &RunMetrics) -> String {
     let time = |time: Option<Duration>| time.map_or("-".to_owned(), precise_duration);
@@ -180,7 +188,7 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
         .right("count", |(.., values)| count(values.count()))
         .right("min", |(.., values)| time(values.min()))
         .right("p50", |(.., values)| time(values.percentile(50.0)))
-        .right("p99", |(.., values)| time(values.percentile(99.0)))
+        .right("p99", |(.., values)| time(p99(values)))
         .right("max", |(.., values)| time(values.max()))
         .text();
     for (title, counts) in [
@@ -390,7 +398,7 @@ pub(crate) fn to_json(measures: &RunMetrics) -> Value {
             "mean": values.mean_micros(),
             "p50": values.percentile(50.0).map(Duration::micros),
             "p90": values.percentile(90.0).map(Duration::micros),
-            "p99": values.percentile(99.0).map(Duration::micros),
+            "p99": p99(values).map(Duration::micros),
             "max": values.max().map(Duration::micros),
             "histogram": buckets,
         });

@@ -84,8 +84,8 @@ fn text(title: &str, times: &ExchangeTimes) -> String {
     let entries = times.entries.iter();
     let rows = TableRow::against_first(entries.map(|entry| (name(entry.encoding), entry.measured)));
     format!(
-        "{title}:\n{}The times are from {} rounds, without a network.\n",
-        format_table("version", &rows),
+        "{title}:\n{}The times are medians of {} rounds, without a network.\n",
+        format_table("version", "v0", &rows),
         times.rounds.count
     )
 }

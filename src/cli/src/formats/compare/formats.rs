@@ -10,11 +10,11 @@ use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::volume::Written;
-use leasehold_text::numbers::factor;
+use leasehold_text::numbers::size_ratio;
 use leasehold_text::table::widest_that_fits;
 use serde_json::{Value, json};
 
-use crate::formats::compare::times::{micros_json, result_json, with_rounds};
+use crate::formats::compare::times::{micros_json, p99_text, result_json, with_rounds};
 use crate::output::{Table, bytes, count, decimal, paragraph, rounded_time};
 
 const LISTS_NOTE: &str = "\
@@ -205,14 +205,17 @@ impl Comparison {
         let rows: Vec<_> = names
             .filter_map(|name| self.times.get(&name).map(|entry| (name, entry)))
             .collect();
+        let has_p99 = rows.iter().any(|(_, entry)| entry.encode.p99.is_some());
         Table::of(&rows)
             .left("\nformat", |(name, _)| name.clone())
             .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
             .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
-            .right("\np99", |(_, entry)| rounded_time(entry.encode.p99))
+            .right("\np99", |(_, entry)| p99_text(entry.encode))
+            .only_if(has_p99)
             .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
             .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
-            .right("\np99", |(_, entry)| rounded_time(entry.decode.p99))
+            .right("\np99", |(_, entry)| p99_text(entry.decode))
+            .only_if(has_p99)
             .text()
     }
 
@@ -226,8 +229,12 @@ impl Comparison {
                 None => "-".to_owned(),
             })
             .only_if(is_wide)
-            .right("smaller", |(_, entry)| {
-                factor(self.naive_bytes as f64 / entry.bytes as f64)
+            .right("vs. naive", |(variant, entry)| {
+                if *variant == FormatVariant::plain(Format::Naive) {
+                    String::new()
+                } else {
+                    size_ratio(entry.bytes, self.naive_bytes)
+                }
             })
             .right("stored\nper day", |(variant, entry)| {
                 bytes(self.stored_per_day(*variant, entry))
@@ -260,7 +267,7 @@ mod tests {
         let time = Timing {
             min: 0.9,
             median: 1.9,
-            p99: 2.9,
+            p99: Some(2.9),
         };
         let entry = Measurement {
             bytes: 711_680_764,
@@ -325,6 +332,19 @@ mod tests {
         ];
         assert_eq!(names.map(rows), [2, 2, 0, 2, 2], "{text}");
         assert_fits_80_columns(&text);
+    }
+
+    #[test]
+    fn few_rounds_give_no_p99() {
+        let mut comparison = largest_comparison(Model::Leasehold);
+        assert!(comparison.text().contains("p99"));
+        for codec in &mut comparison.times.results {
+            let entry = codec.result.as_mut().unwrap();
+            entry.encode.p99 = None;
+            entry.decode.p99 = None;
+        }
+        assert!(!comparison.text().contains("p99"));
+        assert!(comparison.json()["formats"][0]["encode_us"]["p99"].is_null());
     }
 
     #[test]

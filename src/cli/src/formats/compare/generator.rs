@@ -8,10 +8,8 @@ use leasehold_compare::subject::{MAX_LEASES, Subject};
 use leasehold_format::codec::samples::Sample;
 use leasehold_metadata::config::{ClusterShape, Settings};
 
+use crate::formats::compare::sweep::Point;
 use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
-
-/// 50 years. The clock of the generator starts in 1970.
-const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
 /// What the user has chosen for a generated workload. Everything else stays as it is in that
 /// workload.
@@ -24,6 +22,8 @@ pub(super) struct Variation<'a> {
     pub churn: Option<u64>,
     /// The exact number of leases.
     pub leases: Option<u32>,
+    /// The point of a sweep for which the batch is generated. The other fields include its value.
+    pub point: Option<Point>,
 }
 
 impl Variation<'_> {
@@ -38,7 +38,7 @@ impl Variation<'_> {
             Some(leases) => self.resize(varied, leases)?,
             None => varied,
         };
-        if self.leases.is_none() && varied == original {
+        if self.leases.is_none() && self.point.is_none() && varied == original {
             return Ok(Subject::workload(sample.name())?);
         }
         let leases = sized.tables.leases() + sized.zones.leases();
@@ -49,7 +49,7 @@ impl Variation<'_> {
                 "the cluster has {leases} leases, above the limit of this command, {limit}"
             )));
         }
-        let (name, description) = describe(sample, &original, &varied);
+        let (name, description) = describe(sample, &original, &varied, self.point);
         Ok(Subject::generate(&name, &sized)?.with_description(description))
     }
 
@@ -76,10 +76,6 @@ impl Variation<'_> {
         }
         varied.churn = self.churn.unwrap_or(original.churn);
         varied.age = self.age.unwrap_or(original.age);
-        if varied.age > MAX_AGE {
-            let message = "--age must be at most 50 years";
-            return Err(CommandError::Usage(message.to_owned()));
-        }
         Ok(varied)
     }
 
@@ -131,14 +127,22 @@ impl Variation<'_> {
     }
 }
 
-/// The name and the description of a batch. They are the same for all numbers of `--leases`.
-fn describe(sample: Sample, original: &Generator, varied: &Generator) -> (String, String) {
+/// The name and the description of a batch. They are the same for all points of a sweep.
+fn describe(
+    sample: Sample,
+    original: &Generator,
+    varied: &Generator,
+    point: Option<Point>,
+) -> (String, String) {
     let description = format!("The generated workload {sample}");
-    if varied == original {
-        return (sample.name().to_owned(), description);
-    }
     let mut changes = Vec::from(flags(varied));
     changes.retain(|flag| !flags(original).contains(flag));
+    if let Some(point) = point {
+        changes.retain(|flag| !flag.starts_with(&format!("--{} ", point.flag())));
+    }
+    if changes.is_empty() {
+        return (sample.name().to_owned(), description);
+    }
     let description = format!("{description}, with {}", changes.join(" "));
     (format!("{sample} (varied)"), wrapped_text(&description))
 }

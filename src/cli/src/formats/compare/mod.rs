@@ -9,6 +9,7 @@ mod results;
 mod sketches;
 mod steps;
 mod subject;
+mod sweep;
 mod ticket;
 mod times;
 mod unused;
@@ -32,33 +33,35 @@ use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::results::Results;
 use crate::formats::compare::steps::StepSizes;
 use crate::formats::compare::subject::{SHAPE_SETTINGS, SubjectArgs};
+use crate::formats::compare::sweep::Point;
 use crate::formats::compare::ticket::TICKET;
 use crate::formats::compare::times::{print_results, print_warnings, with_progress};
 use crate::formats::compare::unused::Unused;
 use crate::live::progress_bar;
-use crate::output::{
-    CommandError, StatusLineGuard, counted, print, print_json, print_message, warn,
-};
+use crate::output::{CommandError, StatusLineGuard, print, print_json, print_message, warn};
 use crate::output_file;
 
 /// Benchmark size and speed of the formats (alias: bench)
 ///
-/// The command encodes and decodes one batch of leases in each format, without a store. "smaller"
-/// and "faster" compare the size and the median time with naive.
+/// The command encodes and decodes one batch of leases in each format, without a store. The
+/// ratios compare the size and the median time with naive.
 ///
 /// The default batch is the generated workload reference, which we fitted to the two sizes in
 /// Apache Ignite's ticket IGNITE-23496. Flags such as --nodes and --age vary a generated workload.
-/// The defaults below are those of reference.
+/// The defaults below are those of reference. One of --leases, --nodes, --partitions and --age can
+/// have a list of values, and each value gives a batch.
 ///
-/// A CSV file needs the columns table,partition,holder,start,expiration. Write a time as
-/// 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. docs/BENCHMARKS.md has the
-/// details, and explains how the times are measured.
+/// A CSV file needs the columns table,partition,holder, and can have start and expiration. Write a
+/// time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. Leases without a start
+/// get their age from --age. docs/BENCHMARKS.md has the details, and explains how the times are
+/// measured.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        25,000 generated leases
   leasehold compare --steps                what each step of the ticket saves
   leasehold compare --leases 1000,25000,1000000 --html growth.html
   leasehold compare --nodes 12 --age 30d   more nodes, and older leases
+  leasehold compare --age 5s,1h,30d        how the size grows with the age
   leasehold compare leases.csv --all       your own leases, with bytes per day")]
 pub(crate) struct Compare {
     #[command(flatten)]
@@ -79,7 +82,7 @@ pub(crate) struct Compare {
     /// Measure the two encodings of key statistics
     #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "steps", "leases"])]
     sketches: bool,
-    /// Print JSON. Without --leases, it includes everything that --all shows
+    /// Print JSON. Without --leases or a list, it includes everything that --all shows
     #[arg(long)]
     json: bool,
     /// Print CSV, with one line for each batch and format
@@ -112,7 +115,8 @@ pub(crate) fn describe_settings(command: Command) -> Command {
             "config" => "TOML file whose keys have the names of the flags",
             "tables" => "Number of tables, unless --leases sets it",
             "zones" => "Number of distribution zones",
-            "nodes" => "Number of nodes",
+            "nodes" => "Number of nodes. A list gives a batch for each number",
+            "partitions" => "Partitions per table. A list gives a batch for each number",
             "model" => "With --all or --zones, the rules of the driver: leasehold or ignite-3",
             "drivers" => "With --all, the number of placement drivers",
             "lease-interval" => "With --all, the lifetime of a lease",
@@ -121,16 +125,21 @@ pub(crate) fn describe_settings(command: Command) -> Command {
         };
         let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
         let (_, default) = help.split_at(help.find(" [default: ").unwrap_or(help.len()));
-        flag.help(format!("{text}{default}"))
+        let flag = flag.help(format!("{text}{default}"));
+        if flag.get_value_delimiter().is_some() {
+            flag.value_name("N,…")
+        } else {
+            flag
+        }
     })
 }
 
 impl Compare {
     pub(crate) fn run(mut self, given: &Given) -> Result<(), CommandError> {
-        let lease_counts = self.subject.lease_counts()?;
         let mut unused = Unused::new(given);
-        self.remove_unused(given, &lease_counts, &mut unused)?;
-        self.check_flags(given, &lease_counts)?;
+        self.remove_unused(given, &mut unused)?;
+        let points = self.subject.points(given)?;
+        self.check_flags(given, &points)?;
         let given = &unused.warn();
         if self.subject.has_unused_credentials()? {
             warn("--token-file and the flags for TLS have no effect without --url");
@@ -142,10 +151,14 @@ impl Compare {
         if self.exchange && !shows_all {
             return exchange::run_requests();
         }
-        if self.shows_growth(&lease_counts) {
-            return self.compare_sizes(given, &lease_counts);
+        if !points.is_empty() && self.single_batch_flag().is_none() {
+            return self.sweep(given, &points);
         }
-        let (subject, basis) = self.subject.load(given, lease_counts.first().copied())?;
+        let (subject, basis) = self.subject.load(given, None)?;
+        // The other reports have this paragraph in their title.
+        if subject.assumed_starts().is_some() && (self.exchange || !self.is_text()) {
+            print_message(subject.assumed_starts_text().trim_end());
+        }
         let leases = subject.batch().len();
         if let Some(changed) = self.changed
             && changed > leases
@@ -177,10 +190,6 @@ impl Compare {
         self.other_report_flag().or(self.all.then_some("all"))
     }
 
-    fn shows_growth(&self, lease_counts: &[u32]) -> bool {
-        !lease_counts.is_empty() && self.single_batch_flag().is_none()
-    }
-
     fn is_text(&self) -> bool {
         !self.json && !self.csv
     }
@@ -189,7 +198,6 @@ impl Compare {
     fn remove_unused(
         &mut self,
         given: &Given,
-        lease_counts: &[u32],
         unused: &mut Unused<'_>,
     ) -> Result<(), CommandError> {
         self.choose_report(unused);
@@ -202,9 +210,10 @@ impl Compare {
         };
         let has_zones = self.subject.remove_unused(given, why_no_batch, unused)?;
 
+        let is_sweep = !self.subject.points(given)?.is_empty();
         let why_no_bytes_per_day = match self.other_report_flag().or(self.csv.then_some("csv")) {
             Some(flag) => Some(format!("with --{flag}")),
-            None if self.all || (self.json && lease_counts.is_empty()) => None,
+            None if self.all || (self.json && !is_sweep) => None,
             None => Some("without --all".to_owned()),
         };
         if let Some(reason) = &why_no_bytes_per_day
@@ -259,7 +268,7 @@ impl Compare {
     }
 
     /// Refuses flags that contradict each other.
-    fn check_flags(&self, given: &Given, lease_counts: &[u32]) -> Result<(), CommandError> {
+    fn check_flags(&self, given: &Given, points: &[Point]) -> Result<(), CommandError> {
         if let Some(report) = self.other_report_flag()
             && let Some(output) = first_given(&[("csv", self.csv), ("html", self.html.is_some())])
         {
@@ -267,11 +276,12 @@ impl Compare {
                 "--{output} cannot be used with --{report}: use --json to save that report"
             )));
         }
-        if lease_counts.len() > 1
+        if let [point, _, ..] = points
             && let Some(flag) = self.single_batch_flag()
         {
             return Err(CommandError::Usage(format!(
-                "--{flag} is for one batch: give --leases only one number"
+                "--{flag} is for one batch: give --{} only one value",
+                point.flag()
             )));
         }
         if let Some(file) = &self.html {
@@ -281,27 +291,33 @@ impl Compare {
     }
 
     /// Measures one batch after the other, so that only one is in memory.
-    fn compare_sizes(&self, given: &Given, lease_counts: &[u32]) -> Result<(), CommandError> {
+    fn sweep(&self, given: &Given, points: &[Point]) -> Result<(), CommandError> {
         let bar = progress_bar("{msg} {wide_bar} {percent:>3} %");
         bar.set_length(100);
         let status_line = StatusLineGuard::new(&bar);
         let mut results = Results::default();
-        for (index, &leases) in lease_counts.iter().enumerate() {
-            let name = counted(leases.into(), "lease");
+        for (index, &point) in points.iter().enumerate() {
+            let name = format!("{} {}", point.title(), point.text());
             bar.set_position(0);
-            bar.set_message(format!("{} of {}: {name}", index + 1, lease_counts.len()));
+            bar.set_message(format!("{} of {}: {name}", index + 1, points.len()));
             // The bar limits its rate of drawing, and the first round of a large batch is seconds
             // away.
             bar.force_draw();
-            let (subject, _) = self.subject.load(given, Some(leases))?;
+            let (subject, _) = self.subject.load(given, Some(point))?;
             let batch = subject.batch();
             let on_progress = &mut |done| bar.set_position((done * 100.0) as u64);
             results.add(
                 &subject,
+                Some(point),
                 CodecTimes::measure(batch, compared_codecs(batch), on_progress),
             );
         }
         drop(status_line);
+        if self.csv {
+            for note in results.age_note.iter().chain(&results.gaps_note) {
+                print_message(note);
+            }
+        }
 
         // Each output is made even if the other one fails.
         let written = self.write_page(&results);
@@ -327,6 +343,7 @@ impl Compare {
         let mut results = Results::default();
         results.add(
             subject,
+            None,
             if self.all {
                 times.clone()
             } else {
@@ -367,6 +384,7 @@ impl Compare {
             let mut json = sizes.json();
             json["batch"] = json!(subject.name());
             json["gaps"] = json!(subject.gaps());
+            json["assumed_starts"] = json!(subject.assumed_starts());
             return print_json(&json);
         }
         let gaps = subject.gaps_text();
@@ -387,6 +405,7 @@ impl Compare {
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
+            json["assumed_starts"] = json!(subject.assumed_starts());
             json["after_a_month"] = json!(subject.aged());
             json["is_fitted_to_ticket"] = json!(subject.is_reference());
             json["ticket"] = json!(subject.is_reference().then_some(TICKET));

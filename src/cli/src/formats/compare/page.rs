@@ -4,16 +4,19 @@ use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
 use leasehold_format::codec::Format;
 
-use crate::formats::compare::results::{HEADER, Results};
+use crate::formats::compare::results::{MeasuredBatch, Results};
+use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::{busy_warning, page_fault_warning};
-use crate::output::{bytes, counted, rounded_time};
+use crate::output::{bytes, rounded_time};
 use crate::page::{Page, table_row, x_tick, x_title, y_tick};
 
 const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
     own their names.";
 
-/// One figure of each format: as bars for one batch, and as lines over the number of leases for
-/// several.
+/// The smallest distance between two labels of the horizontal axis, percent of its length.
+const MIN_LABEL_DISTANCE: f64 = 14.0;
+
+/// One figure of each format: as bars for one batch, and as lines over the points of a sweep.
 struct Chart {
     title: &'static str,
     /// The figure of the format with this name. `None` if the format can't store the batch.
@@ -49,21 +52,21 @@ fn size(batch: &Overview, name: &str) -> Option<f64> {
 
 pub(super) fn to_html(results: &Results) -> String {
     let mut lines = match results.batches.as_slice() {
-        [batch] => batch.title.lines().map(str::to_owned).collect(),
+        [batch] => batch.overview.title.lines().map(str::to_owned).collect(),
         _ => vec![format!(
             "{}. All axes are logarithmic, and lower is better.",
             results.description
         )],
     };
     if results.batches.len() > 1 {
-        lines.extend(results.aged_note());
+        lines.extend(results.notes_on_age());
     }
     lines.extend(results.notes());
     let list_row = LeaseList::Borrowed.codec_name(Format::Compact);
     if results
         .batches
         .iter()
-        .any(|batch| batch.times.result_of(&list_row).is_some())
+        .any(|batch| batch.overview.times.result_of(&list_row).is_some())
     {
         lines.push(LISTS_NOTE.to_owned());
     }
@@ -76,7 +79,7 @@ pub(super) fn to_html(results: &Results) -> String {
     let mut sections = String::new();
     for chart in CHARTS {
         let drawing = match results.batches.as_slice() {
-            [batch] => chart.bars(batch),
+            [batch] => chart.bars(&batch.overview),
             batches => chart.lines(batches),
         };
         sections += &format!(
@@ -84,7 +87,7 @@ pub(super) fn to_html(results: &Results) -> String {
             chart.title
         );
     }
-    let mut rows = table_row("th", &HEADER);
+    let mut rows = table_row("th", &results.table_header());
     for cells in results.table_rows() {
         rows += &table_row("td", &cells);
     }
@@ -130,12 +133,23 @@ impl Chart {
         format!("<table class='bars'>\n{rows}</table>")
     }
 
-    fn lines(&self, batches: &[Overview]) -> String {
-        let x_axis = LogAxis::around(batches.iter().map(|batch| batch.leases as f64));
-        let y_axis = LogAxis::around(batches.iter().flat_map(|batch| self.values(batch)));
-        let mut svg = x_title("leases");
-        for tick in x_axis.ticks() {
-            svg += &x_tick(x_axis.percent(tick), &short_count(tick));
+    fn lines(&self, batches: &[MeasuredBatch]) -> String {
+        let points: Vec<_> = batches.iter().map(|batch| batch.point).collect();
+        let x_axis = LogAxis::of_points(&points);
+        let y_axis = LogAxis::around(
+            batches
+                .iter()
+                .flat_map(|batch| self.values(&batch.overview)),
+        );
+        let x_name = points.first().map_or("", |point| point.title());
+        let mut svg = x_title(x_name);
+        let mut last_label = f64::MIN;
+        for point in points {
+            let x = x_axis.percent(point.number() as f64);
+            if x >= last_label + MIN_LABEL_DISTANCE {
+                last_label = x;
+                svg += &x_tick(x, &short_label(point));
+            }
         }
         for tick in y_axis.ticks() {
             let label = (self.label)(tick).replace(".00 ", " ").replace(".0 ", " ");
@@ -147,10 +161,10 @@ impl Chart {
             svg += &format!("<g data-format='{name}'>\n");
             let mut previous = None;
             for batch in batches {
-                let Some(value) = (self.value)(batch, &name) else {
+                let Some(value) = (self.value)(&batch.overview, &name) else {
                     continue;
                 };
-                let x = x_axis.percent(batch.leases as f64);
+                let x = x_axis.percent(batch.point.number() as f64);
                 let y = 100.0 - y_axis.percent(value);
                 if let Some((x1, y1)) = previous {
                     svg +=
@@ -158,7 +172,7 @@ impl Chart {
                 }
                 svg += &format!(
                     "<circle cx='{x:.2}%' cy='{y:.2}%' r='4'><title>{name}, {}: {}</title></circle>\n",
-                    counted(batch.leases as u64, "lease"),
+                    batch.describe(),
                     (self.label)(value),
                 );
                 previous = Some((x, y));
@@ -171,7 +185,7 @@ impl Chart {
         let title = self.title;
         format!(
             "<ul>{legend}</ul>\n\
-             <svg role='img' aria-label='{title}, by the number of leases'>{svg}</svg>"
+             <svg role='img' aria-label='{title}, by {x_name}'>{svg}</svg>"
         )
     }
 }
@@ -195,6 +209,16 @@ impl LogAxis {
         }
     }
 
+    /// The axis for the points of a sweep. An age of 0 has no logarithm, so the axis gets one more
+    /// power of ten, and that age is drawn at its start.
+    fn of_points(points: &[Point]) -> Self {
+        let mut axis = Self::around(points.iter().map(|point| point.number() as f64));
+        if points.iter().any(|point| point.number() == 0) {
+            axis.first_exponent -= 1;
+        }
+        axis
+    }
+
     fn ticks(&self) -> impl Iterator<Item = f64> {
         (self.first_exponent..=self.last_exponent).map(|exponent| 10_f64.powi(exponent))
     }
@@ -206,27 +230,41 @@ impl LogAxis {
     }
 }
 
-/// A power of ten in a form that fits a narrow chart: `100`, `10k`, `1M`.
-fn short_count(number: f64) -> String {
-    if number >= 1e6 {
-        format!("{:.0}M", number / 1e6)
-    } else if number >= 1e3 {
-        format!("{:.0}k", number / 1e3)
+/// A point in a form that fits a narrow chart: `100`, `25k`, `1M`, `30d`.
+fn short_label(point: Point) -> String {
+    let number = point.number() as f64;
+    if matches!(point, Point::Age(_)) || number < 1e3 {
+        point.text()
+    } else if number < 1e6 {
+        format!("{}k", number / 1e3)
     } else {
-        format!("{number:.0}")
+        format!("{}M", number / 1e6)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn axis_spans_whole_powers_of_ten() {
         let axis = LogAxis::around([25_000.0, 300.0, 1e6].into_iter());
-        let labels: Vec<_> = axis.ticks().map(short_count).collect();
+        let labels: Vec<_> = axis
+            .ticks()
+            .map(|tick| short_label(Point::Leases(tick as u32)))
+            .collect();
         assert_eq!(labels, ["100", "1k", "10k", "100k", "1M"]);
         assert_eq!(axis.percent(10_000.0).round(), 50.0);
+    }
+
+    #[test]
+    fn age_of_zero_has_a_position_of_its_own() {
+        let ages = [0, 1, 10].map(|seconds| Point::Age(Duration::from_secs(seconds)));
+        let axis = LogAxis::of_points(&ages);
+        let positions = ages.map(|age| axis.percent(age.number() as f64).round());
+        assert_eq!(positions, [0.0, 50.0, 100.0]);
     }
 
     #[test]

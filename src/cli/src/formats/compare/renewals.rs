@@ -12,7 +12,9 @@ use leasehold_sim::plan::volume::Written;
 use serde_json::{Value, json};
 
 use crate::formats::compare::formats::writes_per_day;
-use crate::formats::compare::times::{describe_rounds, micros_json, with_progress, with_rounds};
+use crate::formats::compare::times::{
+    describe_rounds, micros_json, p99_text, with_progress, with_rounds,
+};
 use crate::output::{Table, bytes, count, decimal, rounded_time, wrapped_text};
 
 /// Sizes and times of the renewals between two snapshots.
@@ -137,14 +139,17 @@ impl RenewalComparison {
                 decimal(row.mean_renewal_bytes, 1)
             })
             .right("stored\nper day", |row| bytes(self.stored_per_day(row)));
+        let has_p99 = series.iter().any(|row| row.make.p99.is_some());
         let times = Table::of(series)
             .left("leases granted\nper renewal", |row| {
                 count(row.changed as u64)
             })
             .right("encode\nmedian", |row| rounded_time(row.make.median))
-            .right("\np99", |row| rounded_time(row.make.p99))
+            .right("\np99", |row| p99_text(row.make))
+            .only_if(has_p99)
             .right("decode\nmedian", |row| rounded_time(row.apply.median))
-            .right("\np99", |row| rounded_time(row.apply.p99));
+            .right("\np99", |row| p99_text(row.apply))
+            .only_if(has_p99);
         let bookkeeping = if self.bookkeeping_bytes_per_day > 0.0 {
             format!(
                 "The bytes per day include {} for keys, size records and heartbeats.\n",
@@ -190,7 +195,7 @@ mod tests {
         let time = Timing {
             min: 0.9,
             median: 1.9,
-            p99: 2.9,
+            p99: Some(2.9),
         };
         let series = RenewalSeries {
             changed: 1_000_000,

@@ -1,24 +1,20 @@
-//! [`Results`]: the measurements of one batch, or of one batch for each number of `--leases`, as
+//! [`Results`]: the measurements of one batch, or of one batch for each point of a sweep, as
 //! text, CSV and JSON.
 
 use leasehold_compare::codec::{CodecResult, CodecTimes};
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
-use leasehold_compare::subject::Subject;
+use leasehold_compare::subject::{AssumedStarts, Subject};
 use serde_json::{Value, json};
 
+use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::{describe_rounds, result_json, with_rounds};
-use crate::output::{count, counted, paragraph, table};
-
-/// The names of the columns of [`Results::table_rows`].
-pub(super) const HEADER: [&str; 8] = [
-    "format", "leases", "bytes", "smaller", "encode", "faster", "decode", "faster",
-];
+use crate::output::{count, counted, paragraph};
 
 const CSV_HEADER: &str = "leases,format,bytes,encode_min_us,encode_median_us,encode_p99_us,\
     decode_min_us,decode_median_us,decode_p99_us,rounds,machine_was_busy,batch,error\n";
 
-/// The results of batches that differ only in their size.
+/// The results of one batch, or of batches that differ in the value of one flag.
 #[derive(Default)]
 pub(super) struct Results {
     /// The workload, file, directory or URL.
@@ -26,12 +22,33 @@ pub(super) struct Results {
     pub description: String,
     /// A sentence on the partitions without a lease, if there are any.
     pub gaps_note: Option<String>,
-    /// Ascending by the number of leases.
-    pub batches: Vec<Overview>,
+    /// A sentence on the leases whose start is assumed, if there are any.
+    pub age_note: Option<String>,
+    /// In the order of their points.
+    pub batches: Vec<MeasuredBatch>,
+}
+
+/// The results of one batch.
+pub(super) struct MeasuredBatch {
+    /// A batch outside of a sweep has its number of leases here.
+    pub point: Point,
+    pub overview: Overview,
+    assumed_starts: Option<AssumedStarts>,
+}
+
+impl MeasuredBatch {
+    pub(crate) fn describe(&self) -> String {
+        self.point.describe(self.overview.leases)
+    }
+
+    /// The point, if it needs a column of its own. All tables have a column for the leases.
+    fn extra_column(&self) -> Option<Point> {
+        Some(self.point).filter(|point| !matches!(point, Point::Leases(_)))
+    }
 }
 
 impl Results {
-    pub(crate) fn add(&mut self, subject: &Subject, times: CodecTimes) {
+    pub(crate) fn add(&mut self, subject: &Subject, point: Option<Point>, times: CodecTimes) {
         self.name = subject.name().to_owned();
         self.description = subject.description().to_owned();
         self.gaps_note = subject.gaps().map(|gaps| {
@@ -42,26 +59,31 @@ impl Results {
                 format!("The figures include gaps of {partitions} without a lease.")
             }
         });
-        self.batches.push(Overview::new(subject, times));
+        self.age_note = subject.assumed_starts().map(AssumedStarts::note);
+        self.batches.push(MeasuredBatch {
+            point: point.unwrap_or(Point::Leases(subject.batch().len() as u32)),
+            overview: Overview::new(subject, times),
+            assumed_starts: subject.assumed_starts().cloned(),
+        });
     }
 
     pub(crate) fn rounds(&self) -> Vec<Rounds> {
         self.batches
             .iter()
-            .map(|batch| batch.times.rounds)
+            .map(|batch| batch.overview.times.rounds)
             .collect()
     }
 
-    /// Sentences that say what the times and the ratios are, and why a format is missing.
+    /// Sentences that say what the times are, and why a format is missing.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = vec![format!(
-            "The times are medians of {}. The ratios are relative to naive.",
+            "The times are medians of {}, without a store.",
             describe_rounds(&self.rounds())
         )];
         for note in self
             .batches
             .iter()
-            .flat_map(|batch| &batch.notes)
+            .flat_map(|batch| &batch.overview.notes)
             .chain(&self.gaps_note)
         {
             if !notes.contains(note) {
@@ -71,45 +93,72 @@ impl Results {
         notes
     }
 
-    /// A sentence on the saving of the largest batch after a month, if its leases are generated and
-    /// young.
-    pub(crate) fn aged_note(&self) -> Option<String> {
-        let batch = self.batches.last()?;
-        Some(format!(
-            "For {} at an age of a month, compact is {}.",
-            counted(batch.leases as u64, "lease"),
-            batch.aged?.saving()
-        ))
+    /// Sentences on the age of the leases in a sweep: whether it is assumed, and the saving of the
+    /// last batch after a month. The title of a single batch says the same.
+    pub(crate) fn notes_on_age(&self) -> Vec<String> {
+        let mut notes = Vec::from_iter(self.age_note.clone());
+        if let Some(batch) = self.batches.last()
+            && !matches!(batch.point, Point::Age(_))
+            && let Some(aged) = batch.overview.aged
+        {
+            notes.push(format!(
+                "For the last batch at an age of a month, compact is {}.",
+                aged.saving()
+            ));
+        }
+        notes
     }
 
-    /// The cells below [`HEADER`]. An empty row separates the batches.
+    fn extra_column(&self) -> Option<Point> {
+        self.batches.first()?.extra_column()
+    }
+
+    /// The names of the columns of [`table_rows`](Self::table_rows).
+    pub(crate) fn table_header(&self) -> Vec<&'static str> {
+        let mut header = vec!["format"];
+        header.extend(self.extra_column().map(Point::title));
+        header.push("leases");
+        for figure in ["bytes", "encode", "decode"] {
+            header.extend([figure, "vs. naive"]);
+        }
+        header
+    }
+
+    /// The cells of one table for all batches. An empty row separates the batches.
     pub(crate) fn table_rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for batch in &self.batches {
             if !rows.is_empty() {
                 rows.push(Vec::new());
             }
-            for row in batch.rows.iter().cloned() {
-                rows.push(vec![
-                    row.name,
-                    count(batch.leases as u64),
+            for row in batch.overview.rows.iter().cloned() {
+                let mut cells = vec![row.name];
+                cells.extend(batch.extra_column().map(Point::text));
+                cells.extend([
+                    count(batch.overview.leases as u64),
                     row.bytes,
-                    row.smaller,
+                    row.size_ratio,
                     row.encode.median,
-                    row.encode.faster,
+                    row.encode.ratio,
                     row.decode.median,
-                    row.decode.faster,
+                    row.decode.ratio,
                 ]);
+                rows.push(cells);
             }
         }
         rows
     }
 
+    /// A table for each batch, because a column for the points would not fit 80 columns.
     pub(crate) fn text(&self) -> String {
-        let table = table(&HEADER, self.table_rows());
-        let notes = self.aged_note().into_iter().chain(self.notes());
-        let notes: String = notes.map(|note| paragraph(&note)).collect();
-        format!("{}.\n\n{table}\n{notes}", self.description)
+        let mut text = format!("{}.\n\n", self.description);
+        for batch in &self.batches {
+            text += &format!("{}:\n{}\n", batch.describe(), batch.overview.table());
+        }
+        for note in self.notes_on_age().into_iter().chain(self.notes()) {
+            text += &paragraph(&note);
+        }
+        text
     }
 
     pub(crate) fn csv(&self) -> String {
@@ -119,21 +168,30 @@ impl Results {
         } else {
             csv_field(&self.name)
         };
-        let mut csv = CSV_HEADER.to_owned();
+        let mut csv = match self.extra_column() {
+            Some(point) => format!("{},{CSV_HEADER}", point.field()),
+            None => CSV_HEADER.to_owned(),
+        };
         for batch in &self.batches {
-            let rounds = batch.times.rounds;
+            let rounds = batch.overview.times.rounds;
             let was_busy = rounds
                 .was_busy()
                 .map(|was_busy| was_busy.to_string())
                 .unwrap_or_default();
-            for CodecResult { name, result } in &batch.times.results {
-                csv += &format!("{},{name},", batch.leases);
+            for CodecResult { name, result } in &batch.overview.times.results {
+                if let Some(point) = batch.extra_column() {
+                    csv += &format!("{},", point.number());
+                }
+                csv += &format!("{},{name},", batch.overview.leases);
                 match result {
                     Ok(measured) => {
                         csv += &measured.bytes.to_string();
                         for timing in [measured.encode, measured.decode] {
-                            for seconds in [timing.min, timing.median, timing.p99] {
-                                csv += &format!(",{:.3}", seconds * 1e6);
+                            for seconds in [Some(timing.min), Some(timing.median), timing.p99] {
+                                csv.push(',');
+                                if let Some(seconds) = seconds {
+                                    csv += &format!("{:.3}", seconds * 1e6);
+                                }
                             }
                         }
                         csv += &format!(",{},{was_busy},{source},\n", rounds.count);
@@ -150,9 +208,15 @@ impl Results {
     pub(crate) fn json(&self) -> Value {
         let mut results = Vec::new();
         for batch in &self.batches {
-            for CodecResult { name, result } in &batch.times.results {
-                let mut json = with_rounds(batch.times.rounds, result_json(name, result));
-                json["leases"] = json!(batch.leases);
+            for CodecResult { name, result } in &batch.overview.times.results {
+                let mut json = with_rounds(batch.overview.times.rounds, result_json(name, result));
+                json["leases"] = json!(batch.overview.leases);
+                if let Some(point) = batch.extra_column() {
+                    json[point.field()] = json!(point.number());
+                }
+                if let Some(assumed) = &batch.assumed_starts {
+                    json["assumed_starts"] = json!(assumed);
+                }
                 results.push(json);
             }
         }

@@ -52,11 +52,11 @@ fn text(pair: &[Entry; 2]) -> String {
         .iter()
         .map(|entry| (entry.encoding.to_owned(), entry.measured));
     format!(
-        "{} in {} ({}):\n{}The times are from {} rounds, without a network.\n",
+        "{} in {} ({}):\n{}The times are medians of {} rounds, without a network.\n",
         counted(sample.keys as u64, "key"),
         counted(sample.tables as u64, "table"),
         sample.kind(),
-        format_table("encoding", &TableRow::against_first(measured)),
+        format_table("encoding", "json", &TableRow::against_first(measured)),
         rounds.count
     )
 }

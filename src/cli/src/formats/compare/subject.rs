@@ -1,6 +1,5 @@
 //! [`SubjectArgs`]: the flags that select the batch of `compare`.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use leasehold_compare::subject::{MAX_LEASES, REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::MILLISECOND;
+use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
@@ -21,6 +20,7 @@ use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
 use crate::basis::Basis;
 use crate::formats::compare::generator::Variation;
+use crate::formats::compare::sweep::{self, Point};
 use crate::formats::compare::unused::Unused;
 use crate::input::{Input, refuse_delta_or_backup};
 use crate::live;
@@ -31,8 +31,8 @@ use crate::query::{Client, Source, open_data};
 pub(super) const SHAPE_SETTINGS: [&str; 5] =
     ["tables", "partitions", "zones", "zone-partitions", "nodes"];
 
-/// Each batch of `--leases` takes seconds to measure.
-const MAX_BATCHES: usize = 20;
+/// 50 years. The clock of the leases starts in 1970.
+const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
 /// Selects a batch.
 #[derive(Debug, Args)]
@@ -60,30 +60,29 @@ pub(super) struct SubjectArgs {
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
-    /// Age of the oldest generated leases [default: 5s]
-    #[arg(long, hide_short_help = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    age: Option<Duration>,
+    /// Age of the oldest generated leases, or of those without a start in a CSV. A list gives a
+    /// batch for each age [default: 5s]
+    #[arg(long, hide_short_help = true, value_name = "DURATION,…", value_delimiter = ',',
+          value_parser = parse_age)]
+    age: Vec<Duration>,
     /// Percentage of generated leases that have changed recently [default: 0]
     #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
     churn: Option<u64>,
     #[command(flatten)]
     tls: TlsFileArgs,
+    /// The leases of `file`. It is read only once, because it may be a pipe.
+    #[arg(skip)]
+    file_leases: Option<Subject>,
 }
 
 impl SubjectArgs {
-    /// The numbers of `--leases`, ascending and without repetitions.
-    pub(crate) fn lease_counts(&self) -> Result<Vec<u32>, CommandError> {
-        let leases: BTreeSet<_> = self.leases.iter().copied().collect();
-        if leases.len() > MAX_BATCHES {
-            return Err(CommandError::Usage(format!(
-                "--leases has {} numbers: give at most {MAX_BATCHES}",
-                leases.len()
-            )));
-        }
-        Ok(leases.into_iter().collect())
+    /// The points of the sweep. Empty if the flags select one batch without `--leases`.
+    pub(crate) fn points(&self, given: &Given) -> Result<Vec<Point>, CommandError> {
+        sweep::points(given, &self.leases, &self.age)
     }
 
-    /// Keeps one source of the batch, and only those flags and settings that vary it.
+    /// Keeps one source of the batch, and only those flags and settings that vary it. Reads the
+    /// file, because its content decides whether `--age` has an effect.
     /// `why_no_batch` is the reason why the report needs no batch, if it needs none. Returns
     /// whether the batch has generated distribution zones.
     pub(crate) fn remove_unused(
@@ -112,12 +111,23 @@ impl SubjectArgs {
             _ => None,
         };
 
+        if let Some(file) = &self.file
+            && self.directory().is_none()
+            && why_no_batch.is_none()
+        {
+            self.file_leases = Some(read_file(&Input::new(file.clone()))?);
+        }
+        let file_needs_age = self
+            .file_leases
+            .as_ref()
+            .is_some_and(|leases| leases.assumed_starts().is_some());
+
         let mut shape: Vec<_> = SHAPE_SETTINGS
             .into_iter()
             .filter(|name| given.settings.is_given(name))
             .collect();
         for (name, is_given) in [
-            ("age", self.age.is_some()),
+            ("age", !self.age.is_empty() && !file_needs_age),
             ("churn", self.churn.is_some()),
             ("leases", has_leases),
         ] {
@@ -128,6 +138,11 @@ impl SubjectArgs {
         if let Some(reason) = &why_fixed
             && let Some(flag) = shape.iter().find(|name| unused.is_flag(name))
         {
+            if *flag == "age" && self.file_leases.is_some() {
+                let why =
+                    "--age has no effect on a file in which each lease has a start: remove it";
+                return Err(CommandError::Usage(why.to_owned()));
+            }
             return Err(CommandError::Usage(format!(
                 "--{flag} has no effect {reason}:\nremove it, or choose a generated workload such as steady"
             )));
@@ -141,6 +156,9 @@ impl SubjectArgs {
             }
         }
         if let Some(reason) = why_no_batch.or(why_fixed.as_deref()) {
+            if shape.contains(&"age") {
+                self.age.clear();
+            }
             for name in shape {
                 unused.add(name, reason);
             }
@@ -173,22 +191,34 @@ impl SubjectArgs {
             .filter(|path| *path != Path::new("-") && path.is_dir())
     }
 
-    /// Returns the batch, and the settings of its cluster below the given ones. `leases` is one of
-    /// the [`lease_counts`](Self::lease_counts).
+    /// Returns the batch, and the settings of its cluster below the given ones. `point` is one of
+    /// the [`points`](Self::points).
     pub(crate) fn load(
         &self,
         given: &Given,
-        leases: Option<u32>,
+        point: Option<Point>,
     ) -> Result<(Subject, Basis), CommandError> {
+        let mut settings = given.settings.clone();
+        let mut leases = self.leases.first().copied();
+        let mut age = self.age.first().copied();
+        match point {
+            Some(Point::Leases(number)) => leases = Some(number),
+            Some(Point::Age(value)) => age = Some(value),
+            Some(point @ (Point::Nodes(number) | Point::Partitions(number))) => {
+                settings.set(point.flag(), number, Origin::Flag);
+            }
+            None => {}
+        }
         let (stored, basis) = self.read_cluster()?.unzip();
-        let mut basis = basis.unwrap_or_default().with(&given.settings)?;
+        let mut basis = basis.unwrap_or_default().with(&settings)?;
         basis.scenario.swarm = None;
         let variation = Variation {
             cluster: basis.scenario.cluster,
-            given: &given.settings,
-            age: self.age,
+            given: &settings,
+            age,
             churn: self.churn,
             leases,
+            point,
         };
         let generator = Generator::of(self.sample()).filter(|_| self.file.is_none());
         if stored.is_none() && generator.is_none() {
@@ -213,8 +243,11 @@ impl SubjectArgs {
 
         let subject = if let Some(stored) = stored {
             stored
-        } else if let Some(file) = &self.file {
-            read_file(&Input::new(file.clone()))?
+        } else if let Some(file) = &self.file_leases {
+            match age {
+                Some(age) => file.with_age(age)?,
+                None => file.clone(),
+            }
         } else if let Some(generator) = generator {
             variation.generate(self.sample(), generator)?
         } else {
@@ -254,6 +287,15 @@ fn parse_leases(text: &str) -> Result<u32, String> {
     parse_count(text, MAX_LEASES).ok_or_else(|| {
         format!("expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000")
     })
+}
+
+fn parse_age(text: &str) -> Result<Duration, String> {
+    let age = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if age > MAX_AGE {
+        return Err("the age must be at most 50 years".to_owned());
+    }
+    // Leases have no finer times, so two ages of a list would otherwise give the same batch.
+    Ok(Duration::from_millis(age.millis()))
 }
 
 fn read_file(input: &Input) -> Result<Subject, CommandError> {

@@ -35,14 +35,14 @@ const FITTED_NOTE: &str =
 
 /// Follows the number of rounds on its line.
 const TICKET_NOTE: &str = "\
-Java's are means from
-another machine. The last row encodes from and decodes to a sorted Vec of leases
+Java's are means
+from another machine. The last row begins and ends with a sorted Vec of leases
 that borrow their names. Our naive is fast because it copies constant bytes.";
 
 /// The table and its notes.
 pub(super) fn text(times: &CodecTimes) -> String {
     format!(
-        "{}\n{FITTED_NOTE}\nleasehold's times are from {} rounds, without a store. {TICKET_NOTE}\n",
+        "{}\n{FITTED_NOTE}\nleasehold's times are medians of {} rounds, without a store. {TICKET_NOTE}\n",
         ticket_table(times),
         times.rounds.count
     )

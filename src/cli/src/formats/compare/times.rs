@@ -9,7 +9,7 @@ use leasehold_compare::timing::{Measurement, OnProgress, Timing};
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, print, print_json, warn};
+use crate::output::{CommandError, print, print_json, rounded_time, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -78,7 +78,13 @@ pub(super) fn result_json(name: &str, result: &Result<Measurement, CodecErrorKin
 
 /// The value of a field such as `encode_us`.
 pub(super) fn micros_json(timing: Timing) -> Value {
-    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": timing.p99 * 1e6})
+    let p99 = timing.p99.map(|seconds| seconds * 1e6);
+    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": p99})
+}
+
+/// The 99th percentile in a table. A dash if there were too few rounds.
+pub(super) fn p99_text(timing: Timing) -> String {
+    timing.p99.map_or("-".to_owned(), rounded_time)
 }
 
 /// Prints a JSON object of results, and adds the program's version, the date and the processor.
