@@ -143,3 +143,37 @@ fn failed_expectation_names_and_draws_its_worst_seed() {
         assert!(page.contains(&format!("seed {seed}: an expectation is not met")));
     }
 }
+
+#[test]
+fn first_line_and_page_of_a_check_have_its_reservation() {
+    for (flags, reservation) in [
+        (
+            "--replicas 1 --replace-after never --do crash-node+node1+at+20s",
+            "but partitions ended NOT SERVED",
+        ),
+        (
+            "--store-latency 3s --do pause-node+at+20s+for+1s",
+            "but a part was NOT CHECKED",
+        ),
+        (
+            "--model ignite-3 --do restart-node+node2+at+20s+down+5s \
+             --do restart-node+node3+at+20s+down+5s",
+            "but the real store can STOP",
+        ),
+    ] {
+        let folder = folder();
+        let command = format!("check --tables 1 --for 2m {flags} --html page.html");
+        let report = stdout_of(folder.path(), 0, &command);
+        let first_line = report.lines().next().unwrap();
+        assert!(first_line.contains(reservation), "{report}");
+        let page = fs::read_to_string(folder.path().join("page.html")).unwrap();
+        assert!(page.contains(&format!("{reservation}</h1>")), "{flags}");
+    }
+}
+
+#[test]
+fn check_gives_no_99th_percentile_of_a_few_values() {
+    let command = "check --tables 1 --for 1m --do crash-node+node1+at+20s --json";
+    let outages = &json_of(".", 0, command)["measures"]["unserved_us"];
+    assert!(outages["max"].is_u64() && outages["p99"].is_null());
+}

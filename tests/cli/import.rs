@@ -170,6 +170,7 @@ fn damaged_line_is_named_and_can_be_skipped() {
         let error = outputs_of(path, 1, &["import", "dump"]);
         assert_eq!(file_names(path), ["dump"]);
         let warning = leasehold(path, &["import", "dump", "--skip-damaged"]).both_outputs();
+        assert!(warning.contains("The import is INCOMPLETE"), "{warning}");
         for text in [error, warning] {
             assert!(
                 text.contains("dump, line 2: ") && text.contains(why),

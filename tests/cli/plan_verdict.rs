@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::support::command::{leasehold, stdout_of};
+use crate::support::command::{json_of, leasehold, stdout_of};
 use crate::support::folders::folder;
 use crate::support::reports::assert_fits_80_columns;
 
@@ -57,11 +57,50 @@ fn late_renewals_and_both_limits_exceeded() {
         "--store-latency 3s --format naive --max-request-bytes 1kB --quota-bytes 10kB",
         &[
             "Leases are NOT renewed in time.",
-            "Failures were not simulated",
             "request limit of 1.00 kB is ALREADY exceeded.",
             "quota of 10.00 kB will be EXCEEDED after",
+            "Failures were not simulated",
         ],
     );
+}
+
+#[test]
+fn report_begins_with_its_worst_problem() {
+    const TOO_LARGE: &str = "--format naive --max-request-bytes 1kB";
+    for (flags, start) in [
+        (TOO_LARGE, "The store's request limit of 1.00 kB is ALREADY"),
+        (
+            "--retain 30d --quota-bytes 100MB",
+            "The store's quota of 100.00 MB will",
+        ),
+        (
+            "--replicas 1 --replace-after never",
+            "If the busiest node crashes, the cluster does NOT recover",
+        ),
+        (
+            &format!("{TOO_LARGE} --model leasehold,ignite-3"),
+            "The cluster does NOT work with the models leasehold and ignite-3.\n",
+        ),
+    ] {
+        let report = stdout_of(".", 0, &format!("plan --tables 1 {flags}"));
+        assert!(report.starts_with(start), "{report}");
+    }
+    let report = json_of(".", 0, &format!("plan --tables 1 {TOO_LARGE} --json"));
+    let problem = report["problems"][0].as_str().unwrap();
+    assert!(problem.ends_with("is ALREADY exceeded."), "{problem}");
+}
+
+#[test]
+fn sweep_and_its_page_begin_with_the_exceeded_limit() {
+    const START: &str = "In 2 cases, a limit is ALREADY exceeded";
+    let folder = folder();
+    let command = "plan --tables 1 --format naive --max-request-bytes 1kB \
+                   --sweep lease-interval=5s..6s:2 --html page.html";
+    let report = stdout_of(folder.path(), 0, command);
+    assert!(report.starts_with(START), "{report}");
+    assert!(!report.contains("Leases are renewed"), "{report}");
+    let page = fs::read_to_string(folder.path().join("page.html")).unwrap();
+    assert!(page.contains(&format!("</h1>\n<p>{START}")));
 }
 
 #[test]
@@ -112,8 +151,8 @@ fn warnings_about_ignite() {
             "not enough for a real cluster",
             "the store may lose its majority",
             "NO STANDBY",
-            "limits were not checked",
             "MISREAD BY IGNITE",
+            "limits were not checked",
             "rests on assumed settings",
         ],
     );
@@ -174,9 +213,9 @@ fn sweep_counts_its_cases_and_names_a_lease_interval() {
     assert_verdict(
         "--sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3",
         &[
+            "NOT renewed in time in 1 of the 9 cases.",
+            "invalid in 3 of the 9 cases.",
             "in time in 5 of the 9 cases, but that is tight in 1.",
-            "They lapse in 1.",
-            "invalid in 3.",
             "18s is the shortest with enough time to spare at every store-latency",
             "the longest outage lasts 9.0 s to 25.7 s.",
             "MB or more in the next day",
@@ -192,9 +231,9 @@ fn sweep_without_a_good_case() {
          --replace-after never --quota-bytes 1kB",
         &[
             "UNSAFE",
-            "None of these lease intervals has enough time to spare.",
+            "In 2 cases, a limit is ALREADY exceeded",
             "In 2 cases, the cluster does NOT recover",
-            "In 2 cases, a limit is EXCEEDED",
+            "None of these lease intervals has enough time to spare.",
         ],
     );
 }

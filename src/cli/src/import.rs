@@ -200,7 +200,13 @@ impl From<ImportError> for CommandError {
 }
 
 fn describe(summary: &Summary, data: &str) -> String {
-    let mut text = String::new();
+    let mut text = match summary.dump.as_ref().map(|dump| dump.damaged_lines) {
+        Some(damaged @ 1..) => format!(
+            "The import is INCOMPLETE, because it skipped {}.\n\n",
+            counted(damaged, "damaged line")
+        ),
+        _ => String::new(),
+    };
     let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
     if !summary.has_assumed_holders {
         let span = summary.last_time - summary.first_time;

@@ -127,7 +127,7 @@ impl Replay {
         } else if early_end.is_some() && transfer.counts().read == 0 {
             Ok(())
         } else {
-            print(&to_text(&transfer))
+            print(&to_text(&transfer, early_end.is_some()))
         };
         match early_end {
             Some(error) => Err(error),
@@ -274,7 +274,7 @@ fn to_json(transfer: &Transfer) -> Value {
     })
 }
 
-fn to_text(transfer: &Transfer) -> String {
+fn to_text(transfer: &Transfer, has_ended_early: bool) -> String {
     let table = Table::of(transfer.nodes())
         .left("node", |node| node.name.to_string())
         .right("version", |node| node.encoding.version.to_string())
@@ -288,11 +288,15 @@ fn to_text(transfer: &Transfer) -> String {
     let sent = transfer.sent();
     let hint = match rows.counted {
         0 => "",
-        _ => "`leasehold hot --url URL` shows the hot tables and keys of the last 10 s.\n",
+        _ => "\n`leasehold hot --url URL` shows the hot tables and keys of the last 10 s.\n",
+    };
+    let early_end = if has_ended_early {
+        "The replay STOPPED before the end of the file.\n"
+    } else {
+        ""
     };
     format!(
-        "{}\n{} in {} s: {} counted, {} refused, {} unknown\n{} before compression, {} sent\n{hint}",
-        table.text(),
+        "{early_end}{} in {} s: {} counted, {} refused, {} unknown\n{} before compression, {} sent\n\n{}{hint}",
         counted(rows.read, "row"),
         decimal(transfer.elapsed().as_secs_f64(), 1),
         count(rows.counted),
@@ -300,6 +304,7 @@ fn to_text(transfer: &Transfer) -> String {
         count(rows.unknown),
         bytes(sent.raw_bytes as f64),
         bytes(sent.wire_bytes as f64),
+        table.text(),
     )
 }
 

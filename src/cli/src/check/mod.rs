@@ -367,7 +367,7 @@ impl Check {
             .map(|report| report.result.seed)
             .or(expectations::first_failed_seed(&info.expectations))
             .or(only_seed);
-        self.write_page(scenario, seed, &info, first, &interrupt)?;
+        self.write_page(scenario, seed, &info, &summary, first, &interrupt)?;
         printed?;
         exit_result(&info, &interrupt, &violations)
     }
@@ -518,7 +518,14 @@ impl Check {
         } else {
             self.print(basis, &info, &summary, violation.as_slice())
         };
-        self.write_page(scenario, Some(seed), &info, violation.as_ref(), &interrupt)?;
+        self.write_page(
+            scenario,
+            Some(seed),
+            &info,
+            &summary,
+            violation.as_ref(),
+            &interrupt,
+        )?;
         printed?;
         exit_result(&info, &interrupt, violation.as_slice())
     }
@@ -557,6 +564,7 @@ impl Check {
         scenario: &Scenario,
         seed: Option<u64>,
         info: &CampaignInfo<'_>,
+        summary: &CampaignSummary,
         report: Option<&ViolationReport>,
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
@@ -607,6 +615,7 @@ impl Check {
             filter: &filter,
             chart: &chart,
             report,
+            reservation: report::reservation(info, summary),
         };
         output_file::write(file, page.to_html().as_bytes(), self.force)?;
         print_message(&format!("wrote {}", file.display()));

@@ -23,6 +23,8 @@ pub(crate) struct SeedPage<'a> {
     pub filter: &'a Filter,
     pub chart: &'a SeedChart,
     pub report: Option<&'a ViolationReport>,
+    /// Why a result without a violation is still not good.
+    pub reservation: Option<&'static str>,
 }
 
 impl SeedPage<'_> {
@@ -32,7 +34,10 @@ impl SeedPage<'_> {
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
             None if self.has_failed_expectation() => format!("{run}: an expectation is not met"),
-            None => format!("{run}: no violation"),
+            None => match self.reservation {
+                Some(reservation) => format!("{run}: no violation, but {reservation}"),
+                None => format!("{run}: no violation"),
+            },
         };
         let data = json!({
             "chart": self.chart,

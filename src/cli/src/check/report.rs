@@ -271,22 +271,38 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
         return "The check was interrupted during the first run, so it has no result.".to_owned();
     }
     let reservation = if info.is_interrupted {
-        " before the check was interrupted"
-    } else if info
-        .expectations
-        .iter()
-        .any(|expectation| !expectation.is_met)
-    {
-        ", but an expectation is NOT MET"
-    } else if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) {
-        ", but a part was NOT CHECKED"
+        " before the check was interrupted".to_owned()
     } else {
-        ""
+        reservation(info, summary).map_or(String::new(), |text| format!(", but {text}"))
     };
     let seeds = counted(summary.seeds, "seed");
     match info.scenario {
         UNNAMED => format!("No violation was found in {seeds}{reservation}."),
         name => format!("No violation was found in {seeds} of {name}{reservation}."),
+    }
+}
+
+/// The most important reason why a result without a violation is still not good.
+pub(crate) fn reservation(
+    info: &CampaignInfo<'_>,
+    summary: &CampaignSummary,
+) -> Option<&'static str> {
+    let measures = &summary.measures;
+    if info.expectations.iter().any(|result| !result.is_met) {
+        Some("an expectation is NOT MET")
+    } else if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) {
+        Some("a part was NOT CHECKED")
+    } else if measures.first_misread.is_some() {
+        Some("Ignite would MISREAD a batch")
+    } else if info.has_random_schedule {
+        // Some random schedules always end in the following ways.
+        None
+    } else if measures.unserved_at_end > 0 {
+        Some("partitions ended NOT SERVED")
+    } else if info.store_majority != StoreMajority::Kept {
+        Some("the real store can STOP")
+    } else {
+        None
     }
 }
 

@@ -63,7 +63,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// Forecast late renewals, outages after failures, and stored bytes
 ///
 /// The answer fits on one screen. It says whether leases are renewed in time, how long the crash of
-/// a node interrupts the service, how much is stored in a day, and when a limit is exceeded.
+/// a node interrupts the service, how much is stored in a day, and when a limit is exceeded. The
+/// worst problem comes first.
 ///
 /// With --all, the details follow. They show how much latency, clock skew and message loss the
 /// cluster tolerates, what each failure costs, and what each format stores. To compare many values
@@ -299,10 +300,10 @@ impl Plan {
             .zip(trials)
             .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
-            ([report], true) => output::print_json(&report.to_json()),
+            ([report], true) => output::print_json(&report_json(report)),
             ([report], false) if self.all => output::print(&report_text(report)),
             (reports, true) => {
-                let models: Value = reports.iter().map(Report::to_json).collect();
+                let models: Value = reports.iter().map(report_json).collect();
                 output::print_json(&json!({ "models": models }))
             }
             (reports, false) if self.all => output::print(&side_by_side::to_text(reports)),
@@ -431,7 +432,8 @@ impl Plan {
             "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
             name => !is_swept(name),
         });
-        let mut paragraphs = verdict::of_sweep(basis, trial, sweep, &cells);
+        let statements = verdict::of_sweep(basis, trial, sweep, &cells);
+        let mut paragraphs = statements.paragraphs();
         let verdict = paragraphs.concat();
         let sources = verdict::sources(&[(trial, capacity)]);
         let assumptions = verdict::assumptions(basis, &fixed);
@@ -456,7 +458,8 @@ impl Plan {
         });
         written.and(match (self.json, self.csv) {
             (true, _) => {
-                let json = sweep::to_json(report::settings_to_json(trial), &cells);
+                let mut json = sweep::to_json(report::settings_to_json(trial), &cells);
+                json["problems"] = json!(statements.problems());
                 output::print_json(&basis.add_to_json(&fixed, json))
             }
             (_, true) => output::print(&sweep::to_csv(&cells)),
@@ -558,6 +561,13 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
     pause.ok_or_else(|| "expected a time from 1ms to 10m, in whole milliseconds".to_owned())
 }
 
+/// The JSON of a report, with the problems that its verdict names.
+fn report_json(report: &Report<'_>) -> Value {
+    let mut json = report.to_json();
+    json["problems"] = json!(verdict::of_report(report).problems());
+    json
+}
+
 /// The whole text of a forecast for one model.
 fn report_text(report: &Report<'_>) -> String {
     let mut cluster = report::describe_cluster(report.trial);
@@ -566,7 +576,7 @@ fn report_text(report: &Report<'_>) -> String {
     }
     let sources = verdict::sources_of_reports(std::slice::from_ref(report));
     [
-        verdict::of_report(report),
+        verdict::of_report(report).text(),
         sources,
         cluster,
         report.details(),

@@ -22,7 +22,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let mut sections = Vec::new();
     for report in reports {
         let title = format!("With the model {}", name(report));
-        sections.push(heading(&title) + &verdict::of_report(report));
+        sections.push(heading(&title) + &verdict::of_report(report).text());
     }
     sections.push(verdict::sources_of_reports(reports));
     let assumptions = reports
@@ -41,7 +41,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
         sections.push(heading(&title) + &report.limits());
     }
     sections.push(settings_section(reports));
-    sections.join("\n")
+    verdict::of_models(reports) + &sections.join("\n")
 }
 
 /// The outages, and how to read and shorten them. Empty if no failure was simulated.

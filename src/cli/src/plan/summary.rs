@@ -26,13 +26,14 @@ const MAIN_SETTINGS: [&str; 8] = [
 pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     let sources = verdict::sources_of_reports(reports);
     if let [report] = reports {
-        let answer = verdict::of_report(report);
+        let answer = verdict::of_report(report).text();
         return of_answer(&answer, &sources, report.basis, report.trial, SIMULATED);
     }
-    let mut text = String::new();
+    let mut text = verdict::of_models(reports);
     for report in reports {
         let model = report.trial.scenario.model.name();
-        text += &format!("With the model {model}:\n{}\n", verdict::of_report(report));
+        let answer = verdict::of_report(report).text();
+        text += &format!("With the model {model}:\n{answer}\n");
     }
     let has_assumptions = reports
         .iter()

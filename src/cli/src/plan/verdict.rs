@@ -1,5 +1,5 @@
 //! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a
-//! sweep.
+//! sweep. The worst problem comes first, so that the first line is the result.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -24,24 +24,142 @@ use crate::stored_text::describe_storage;
 /// Why a margin is [tight](Verdict::Tight).
 pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
-/// The verdict on one cluster. Each statement begins on a new line.
-pub(crate) fn of_report(report: &Report<'_>) -> String {
+const UNFIT_FORMAT: &str = "The chosen format can NOT store these leases.";
+
+/// How bad the subject of a statement is, with the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    /// The cluster is unsafe, or does not work even without a failure.
+    Broken,
+    /// The cluster can stop working after a failure, or when it is older.
+    AtRisk,
+    /// No problem.
+    Normal,
+}
+
+struct Statement {
+    severity: Severity,
+    /// Whole sentences, without line breaks.
+    text: String,
+}
+
+impl Statement {
+    fn new(severity: Severity, text: impl Into<String>) -> Self {
+        Self {
+            severity,
+            text: text.into(),
+        }
+    }
+
+    fn normal(text: impl Into<String>) -> Self {
+        Self::new(Severity::Normal, text)
+    }
+
+    fn risk(text: impl Into<String>) -> Self {
+        Self::new(Severity::AtRisk, text)
+    }
+
+    fn broken(text: impl Into<String>) -> Self {
+        Self::new(Severity::Broken, text)
+    }
+}
+
+/// The statements of a verdict, with the worst first.
+pub(crate) struct Statements(Vec<Statement>);
+
+impl Statements {
+    /// Adds the warning of misread batches. Statements of the same severity keep their order.
+    fn new(mut statements: Vec<Statement>, trial: &Trial) -> Self {
+        if let Some(restarts) = trial.restarts_until_misread() {
+            let text = misread_warning(trial).trim_end().replace('\n', " ");
+            statements.push(if restarts == 0 {
+                Statement::broken(text)
+            } else {
+                Statement::risk(text)
+            });
+        }
+        statements.sort_by_key(|statement| statement.severity);
+        Self(statements)
+    }
+
+    fn severity(&self) -> Severity {
+        self.0
+            .first()
+            .map_or(Severity::Normal, |statement| statement.severity)
+    }
+
+    /// A paragraph for each statement.
+    pub(crate) fn paragraphs(&self) -> Vec<String> {
+        self.0
+            .iter()
+            .map(|statement| paragraph(&statement.text))
+            .collect()
+    }
+
+    /// Each statement begins on a new line.
+    pub(crate) fn text(&self) -> String {
+        self.paragraphs().concat()
+    }
+
+    /// The statements that report a problem, for JSON.
+    pub(crate) fn problems(&self) -> Vec<&str> {
+        self.0
+            .iter()
+            .filter(|statement| statement.severity != Severity::Normal)
+            .map(|statement| statement.text.as_str())
+            .collect()
+    }
+}
+
+/// The verdict on one cluster.
+pub(crate) fn of_report(report: &Report<'_>) -> Statements {
+    let limits = limits(report);
     let mut statements = Vec::from_iter(unsafe_drift(report.basis));
-    statements.push(renewals(report));
+    statements.push(renewals(report, has_broken(&limits)));
     statements.extend(node_crash(report));
     statements.extend(other_failures(report));
     statements.extend(missing_standby(report.basis));
-    statements.extend(stored_bytes(report));
-    statements.extend(stored_by_real_cluster(report));
-    statements.extend(limits(report));
-    to_paragraphs(&statements, report.trial).concat()
+    statements.extend(stored_bytes(report).map(Statement::normal));
+    statements.extend(stored_by_real_cluster(report).map(Statement::normal));
+    statements.extend(limits);
+    Statements::new(statements, report.trial)
 }
 
-/// A paragraph for each statement, and the warning of misread batches.
-fn to_paragraphs(statements: &[String], trial: &Trial) -> Vec<String> {
-    let mut paragraphs: Vec<_> = statements.iter().map(|text| paragraph(text)).collect();
-    paragraphs.push(misread_warning(trial));
-    paragraphs
+/// The line that precedes the verdicts of several models, and names those with the worst
+/// problem. Empty if no model has a problem.
+pub(crate) fn of_models(reports: &[Report<'_>]) -> String {
+    for (severity, result) in [
+        (Severity::Broken, "does NOT work"),
+        (Severity::AtRisk, "is AT RISK"),
+    ] {
+        let models: Vec<_> = reports
+            .iter()
+            .filter(|report| of_report(report).severity() == severity)
+            .map(|report| report.trial.scenario.model.name())
+            .collect();
+        if !models.is_empty() {
+            let noun = if models.len() == 1 { "model" } else { "models" };
+            let models = models.join(" and ");
+            return format!("The cluster {result} with the {noun} {models}.\n\n");
+        }
+    }
+    String::new()
+}
+
+fn has_broken(statements: &[Statement]) -> bool {
+    statements
+        .iter()
+        .any(|statement| statement.severity == Severity::Broken)
+}
+
+/// The start of a sentence on punctual renewals. The simulations have no limits, so their result is
+/// only hypothetical if a limit stops the cluster.
+const fn renewed_in_time(is_stopped_by_limit: bool) -> &'static str {
+    if is_stopped_by_limit {
+        "Apart from that, leases would be renewed in time"
+    } else {
+        "Leases are renewed in time"
+    }
 }
 
 /// As [`sources`], for the verdicts of these reports.
@@ -92,83 +210,82 @@ pub(crate) fn assumptions(basis: &Basis, names: &[&str]) -> Option<String> {
     })
 }
 
-fn unsafe_drift(basis: &Basis) -> Option<String> {
+fn unsafe_drift(basis: &Basis) -> Option<Statement> {
     (basis.scenario.clocks.drift_ppm > MAX_DRIFT_PPM).then(|| {
-        format!(
+        Statement::broken(format!(
             "These settings are UNSAFE: with a clock-drift above {MAX_DRIFT_PPM} ppm, two nodes \
              can serve the same partition."
-        )
+        ))
     })
 }
 
-fn renewals(report: &Report<'_>) -> String {
+fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
+    let in_time = renewed_in_time(is_stopped_by_limit);
     let margin = &report.margin;
     let scenario = &report.trial.scenario;
     let has_late_ticks = ForecastRules::of(scenario.model).has_random_timers;
     let tick = scenario.timings.tick;
     let spare = rounded(margin.max_stall);
     match margin.verdict {
-        Verdict::Lapses => format!(
+        Verdict::Lapses => Statement::broken(format!(
             "Leases are NOT renewed in time. In a simulated hour without any failure, partitions \
              were not served for {} of the time.",
             percent(margin.unserved_percent)
-        ),
-        Verdict::MayLapse => {
+        )),
+        Verdict::MayLapse => Statement::risk(
             "Leases may NOT be renewed in time. No renewal was late in a simulated hour, but the \
-             slowest writes and messages leave no time to spare."
-                .to_owned()
-        }
-        Verdict::Tight if has_late_ticks && margin.max_stall < tick => format!(
-            "Leases are renewed in time, but with only {spare} to spare. That is tight, and not \
-             enough for a real cluster, in which some renewals come one tick late."
+             slowest writes and messages leave no time to spare.",
         ),
-        Verdict::Tight => format!(
-            "Leases are renewed in time, but with only {spare} to spare. That is tight: {TIGHT}."
-        ),
-        Verdict::Safe => format!("Leases are renewed in time, with {spare} to spare."),
+        Verdict::Tight if has_late_ticks && margin.max_stall < tick => Statement::risk(format!(
+            "A renewal has only {spare} to spare. That is not enough for a real cluster, in which \
+             some renewals come one tick late."
+        )),
+        Verdict::Tight => Statement::normal(format!(
+            "{in_time}, but with only {spare} to spare. That is tight: {TIGHT}."
+        )),
+        Verdict::Safe => Statement::normal(format!("{in_time}, with {spare} to spare.")),
     }
 }
 
 /// The result of the first failure, which is the crash of the busiest node.
-fn node_crash(report: &Report<'_>) -> Vec<String> {
+fn node_crash(report: &Report<'_>) -> Vec<Statement> {
     let Some(cost) = report.failures.first() else {
-        return vec![
-            "Failures were not simulated, because slow renewals alone interrupt the service."
-                .to_owned(),
-        ];
+        return vec![Statement::normal(
+            "Failures were not simulated, because slow renewals alone interrupt the service.",
+        )];
     };
     let event = "the busiest node crashes";
     let worst = cost.outage.worst;
     let mut statements = Vec::new();
     if worst.lost == 0 {
-        statements.push(format!(
+        statements.push(Statement::normal(format!(
             "If {event}, the outage of {} lasts up to {}.",
             counted(worst.affected as u64, "partition"),
             rounded(worst.unserved)
-        ));
+        )));
     }
     match cost.without_failover.map(|range| range.worst) {
-        Some(stranded) if stranded.lost == 0 => statements.push(format!(
+        Some(stranded) if stranded.lost == 0 => statements.push(Statement::normal(format!(
             "Partitions that can't fail over to another node wait for up to {}.",
             rounded(stranded.unserved)
-        )),
+        ))),
         Some(stranded) if worst.lost == 0 => {
-            statements.push(format!(
-                "In addition, {} can't fail over to another node, and will NOT be served until the \
-                 crashed node is back.",
+            statements.push(Statement::risk(format!(
+                "If {event}, {} will NOT be served until it is back, because they can't fail over \
+                 to another node.",
                 counted(stranded.lost as u64, "partition")
-            ));
+            )));
             return statements;
         }
         _ => {}
     }
-    statements.extend(endless_outage(event, cost));
+    statements.extend(endless_outage(event, cost).map(Statement::risk));
     statements
 }
 
 /// The other failures of this cluster: the worst one from which it may not recover, and the longest
 /// outage if it exceeds that of a crash.
-fn other_failures(report: &Report<'_>) -> Vec<String> {
+fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     let has_standby = report.trial.scenario.can_replace_driver();
     let mut endless = Vec::new();
     let mut longest = report
@@ -206,17 +323,17 @@ fn other_failures(report: &Report<'_>) -> Vec<String> {
     let mut statements = Vec::new();
     match endless.as_slice() {
         [] => {}
-        [(_, statement)] => statements.push(statement.clone()),
-        [(_, statement), others @ ..] => statements.push(format!(
-            "{statement} It may not recover from {} either.",
+        [(_, text)] => statements.push(Statement::risk(text)),
+        [(_, text), others @ ..] => statements.push(Statement::risk(format!(
+            "{text} It may not recover from {} either.",
             counted(others.len() as u64, "other failure")
-        )),
+        ))),
     }
     if let Some(event) = longest_event {
-        statements.push(format!(
+        statements.push(Statement::normal(format!(
             "If {event}, the outage lasts up to {}.",
             rounded(longest)
-        ));
+        )));
     }
     statements
 }
@@ -252,7 +369,7 @@ fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
     }
 }
 
-fn missing_standby(basis: &Basis) -> Option<String> {
+fn missing_standby(basis: &Basis) -> Option<Statement> {
     let scenario = &basis.scenario;
     if !scenario.world_rules().store_runs_on_nodes || scenario.can_replace_driver() {
         return None;
@@ -260,10 +377,10 @@ fn missing_standby(basis: &Basis) -> Option<String> {
     let voters = scenario
         .known_voters()
         .map_or("a voter".to_owned(), |voters| voters.join(" or "));
-    Some(format!(
+    Some(Statement::risk(format!(
         "The driver has NO STANDBY, because the store has fewer than 3 voters. While {voters} is \
          down, no partition is served."
-    ))
+    )))
 }
 
 /// What the cluster stores in a day, now and at the end of the forecast.
@@ -316,22 +433,34 @@ fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
 
 /// The limits that the cluster exceeds within the forecast, or else the first one that it would
 /// exceed later.
-fn limits(report: &Report<'_>) -> Vec<String> {
+fn limits(report: &Report<'_>) -> Vec<Statement> {
     let Some(cost) = report.storage.chosen() else {
-        return vec!["The chosen format can NOT store these leases.".to_owned()];
+        return vec![Statement::broken(UNFIT_FORMAT)];
     };
     let crossings = cost.crossings();
     match crossings.first() {
-        None => vec!["The store's limits were not checked, because none are set.".to_owned()],
-        Some(first) if !first.is_within_forecast() => vec![format!(
+        None => vec![Statement::normal(
+            "The store's limits were not checked, because none are set.",
+        )],
+        Some(first) if !first.is_within_forecast() => vec![Statement::normal(format!(
             "No limit is exceeded within a year. {}",
             describe_crossing(report, first)
-        )],
+        ))],
         Some(_) => crossings
             .iter()
             .filter(|crossing| crossing.is_within_forecast())
-            .map(|crossing| describe_crossing(report, crossing))
+            .map(|crossing| {
+                Statement::new(severity_of(crossing), describe_crossing(report, crossing))
+            })
             .collect(),
+    }
+}
+
+/// The severity of a limit that is exceeded within the forecast.
+fn severity_of(crossing: &Crossing) -> Severity {
+    match (crossing.tables, crossing.after_days) {
+        (None, None | Some(0.0)) => Severity::Broken,
+        _ => Severity::AtRisk,
     }
 }
 
@@ -370,12 +499,12 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
     }
 }
 
-/// The paragraphs of the verdict on a sweep. `trial` is the cluster without the values of the
-/// sweep.
-pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Vec<String> {
+/// The verdict on a sweep. `trial` is the cluster without the values of the sweep.
+pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Statements {
+    let limits = limits_of_sweep(cells);
     let mut statements = Vec::from_iter(unsafe_drift(basis));
-    statements.push(count_verdicts(cells));
-    statements.extend(shortest_interval(sweep, cells));
+    statements.push(count_verdicts(cells, has_broken(&limits)));
+    statements.extend(shortest_interval(sweep, cells).map(Statement::normal));
     statements.extend(node_crashes(cells));
     statements.extend(missing_standby(basis));
     let sizes = cells.iter().filter_map(|cell| cell.bytes_per_day);
@@ -386,72 +515,100 @@ pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cel
         {
             amount += " or more";
         }
-        statements.push(stored_in_next_day(trial, &amount));
-    } else if cells.iter().any(|cell| cell.verdict.is_some()) {
-        statements.push("The chosen format can NOT store these leases.".to_owned());
+        statements.push(Statement::normal(stored_in_next_day(trial, &amount)));
     }
-    let exceeded: Vec<_> = cells.iter().flat_map(|cell| &cell.exceeded_limit).collect();
-    if let Some(first) = exceeded.first() {
-        statements.push(format!(
-            "In {}, a limit is EXCEEDED within a year, such as the {}.",
-            counted(exceeded.len() as u64, "case"),
-            describe_limit(first)
-        ));
+    statements.extend(limits);
+    Statements::new(statements, trial)
+}
+
+/// In how many cases of a sweep a limit is exceeded, now or later.
+fn limits_of_sweep(cells: &[Cell]) -> Vec<Statement> {
+    if cells.iter().any(|cell| cell.verdict.is_some())
+        && cells.iter().all(|cell| cell.bytes_per_day.is_none())
+    {
+        return vec![Statement::broken(UNFIT_FORMAT)];
     }
-    to_paragraphs(&statements, trial)
+    let mut statements = Vec::new();
+    for (severity, exceeded) in [
+        (Severity::Broken, "ALREADY exceeded"),
+        (Severity::AtRisk, "EXCEEDED within a year"),
+    ] {
+        let crossings: Vec<_> = cells
+            .iter()
+            .flat_map(|cell| &cell.exceeded_limit)
+            .filter(|crossing| severity_of(crossing) == severity)
+            .collect();
+        if let Some(first) = crossings.first() {
+            let text = format!(
+                "In {}, a limit is {exceeded}, such as the {}.",
+                counted(crossings.len() as u64, "case"),
+                describe_limit(first)
+            );
+            statements.push(Statement::new(severity, text));
+        }
+    }
+    statements
 }
 
 /// How many cases of a sweep have each verdict.
-fn count_verdicts(cells: &[Cell]) -> String {
+fn count_verdicts(cells: &[Cell], is_stopped_by_limit: bool) -> Statement {
     let number = |verdict| cells.iter().filter(|cell| cell.verdict == verdict).count();
     let tight = number(Some(Verdict::Tight));
     let in_time = number(Some(Verdict::Safe)) + tight;
-    let mut text = format!(
-        "Leases are renewed in time in {in_time} of the {} cases",
-        cells.len()
-    );
-    if tight > 0 {
-        text += &format!(", but that is tight in {tight}");
-    }
-    text += ".";
-    for (verdict, statement) in [
-        (Some(Verdict::MayLapse), "They may lapse in"),
-        (Some(Verdict::Lapses), "They lapse in"),
-        (None, "The settings are invalid in"),
-    ] {
-        let cases = number(verdict);
-        if cases > 0 {
-            text += &format!(" {statement} {cases}.");
+    let total = cells.len();
+    let problems = [
+        (Some(Verdict::Lapses), "Leases are NOT renewed in time"),
+        (Some(Verdict::MayLapse), "Leases may NOT be renewed in time"),
+        (None, "The settings are invalid"),
+    ];
+    let mut sentences = Vec::new();
+    for (verdict, problem) in problems {
+        if let cases @ 1.. = number(verdict) {
+            sentences.push(format!("{problem} in {cases} of the {total} cases."));
         }
     }
-    text
+    let severity = if sentences.is_empty() {
+        Severity::Normal
+    } else {
+        Severity::AtRisk
+    };
+    if in_time > 0 {
+        let start = renewed_in_time(is_stopped_by_limit);
+        let mut text = format!("{start} in {in_time} of the {total} cases");
+        if tight > 0 {
+            text += &format!(", but that is tight in {tight}");
+        }
+        sentences.push(text + ".");
+    }
+    Statement::new(severity, sentences.join(" "))
 }
 
 /// The outages of the cases in which leases are renewed in time.
-fn node_crashes(cells: &[Cell]) -> Vec<String> {
+fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
     let mut statements = Vec::new();
     let outages = cells.iter().filter_map(|cell| cell.node_outage);
     if let Some(time) = range(outages, rounded) {
-        statements.push(format!(
+        statements.push(Statement::normal(format!(
             "If the busiest node crashes, the longest outage lasts {time}."
-        ));
+        )));
     }
     let without_failover = cells.iter().filter_map(|cell| cell.without_failover).max();
     if let Some(partitions @ 1..) = without_failover {
-        statements.push(format!(
-            "In addition, {} can't fail over to another node.",
+        statements.push(Statement::risk(format!(
+            "If the busiest node crashes, {} can't fail over to another node. The outages below \
+             leave them out.",
             counted(partitions as u64, "partition")
-        ));
+        )));
     }
     let endless = cells
         .iter()
         .filter(|cell| cell.is_in_time() && cell.node_outage.is_none())
         .count();
     if endless > 0 {
-        statements.push(format!(
+        statements.push(Statement::risk(format!(
             "In {}, the cluster does NOT recover by itself if the busiest node crashes.",
             counted(endless as u64, "case")
-        ));
+        )));
     }
     statements
 }
