@@ -55,10 +55,10 @@ fn directory_without_its_flag_gets_a_tip() {
         "run",
     ] {
         let error = usage_error(folder.path(), &format!("{command} mine"));
-        assert!(error.contains("write --data mine"), "{command}: {error}");
+        assert!(error.contains("write `--data mine`"), "{command}: {error}");
     }
     let error = usage_error(folder.path(), "sizes --data mine --since soon");
-    assert!(!error.contains("write --data"), "{error}");
+    assert!(!error.contains("write `--data"), "{error}");
 }
 
 #[test]
@@ -478,7 +478,7 @@ fn input_without_an_effect_is_refused() {
         ("--do pause-driver+node1", "needs one driver"),
         ("--do crash-driver+drivers", "needs one driver"),
         ("--do crash-node+do+resign", "one action"),
-        ("--do pause-node+node1+3s", "settings with their values"),
+        ("--do pause-node+node1+3s", "`pause-node node1 for 3s`"),
         ("--do pause-driver+for+x", "for: `x` is not a duration"),
         ("--do crash-node+node1+node+node2", "`node` is given twice"),
         ("--do step-clock+store", "needs nodes or drivers"),
@@ -521,5 +521,60 @@ fn only_check_accepts_lowered_limits() {
             output.stderr.contains("low.toml:4: only `leasehold check`"),
             "{output:?}"
         );
+    }
+}
+
+#[test]
+fn errors_fit_80_columns_and_have_no_words_of_a_parser() {
+    let folder = folder();
+    std::fs::write(folder.path().join("bad.toml"), "drivers = -1").unwrap();
+    for (arguments, advice) in [
+        ("check --do kill-node+node2", "did you mean `crash-node`?"),
+        ("check --do stall-store+10s", "`stall-store for 10s`"),
+        ("check --do drop+percent+50%", "`percent 50`"),
+        ("check --do pause-driver+standby", "use --drivers 2"),
+        ("check bad.toml", "expected a whole number from 0"),
+        ("check --replay x", "expected a whole number"),
+        ("check nothing", "`leasehold scenarios`"),
+        ("run --for abc", "for example 500ms, 90s or 1h"),
+        ("run --tables 99999999999", "expected a whole number from 0"),
+        ("run --balance x", "not one of `count`, `off`, `load`"),
+        ("run --listen 0.0.0.0:0", "`openssl rand -hex 32 > token`"),
+        ("encode --format x", "columnar"),
+    ] {
+        let output = leasehold(folder.path(), arguments).expect_code(2);
+        assert_fits_80_columns(&output.wrapped_stderr);
+        assert!(output.stderr.contains(advice), "{output:?}");
+        for word in ["variant", "u32", "invalid digit", "1 drivers"] {
+            assert!(!output.stderr.contains(word), "{output:?}");
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn suggested_command_can_be_pasted_into_a_shell() {
+    let folder = folder();
+    let flags = "--do pause-driver+for+1s+at+90s --do crash-node+node3+at+100s --replay 1";
+    let report = stdout_of(folder.path(), 1, &format!("check beyond-skew {flags}"));
+    let (_, arguments) = report.split_once("\nleasehold ").unwrap();
+    let mut shell = std::process::Command::new("sh");
+    shell.args([
+        "-c",
+        &format!("\"$0\" {arguments}"),
+        env!("CARGO_BIN_EXE_leasehold"),
+    ]);
+    let replayed = run_command(shell.current_dir(&folder)).expect_code(1);
+    assert!(replayed.stdout_text().contains("VIOLATION"), "{replayed:?}");
+}
+
+#[test]
+fn each_cut_of_cut_off_holder_causes_an_outage() {
+    for seed in 0..5 {
+        let command = format!("check cut-off-holder --replay {seed} --json");
+        let report = json_of(folder().path(), 0, &command);
+        let outages = report["outages"].as_array().unwrap().iter();
+        let nodes: Vec<_> = outages.map(|outage| &outage["nodes"][0]).collect();
+        assert_eq!(nodes, ["node1", "node2", "node3", "node1"], "seed {seed}");
     }
 }

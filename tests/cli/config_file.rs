@@ -65,7 +65,7 @@ fn errors_name_the_line_of_the_config_file() {
         (
             "# x\n\nlayout = \"mid\"",
             3,
-            "layout: unknown variant `mid`, expected `full` or `delta`",
+            "layout: `mid` is not one of `full`, `delta`",
         ),
         (
             "allow-faults = \"yes\"",

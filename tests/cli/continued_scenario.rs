@@ -479,3 +479,101 @@ fn damaged_position_is_found_and_can_be_ended() {
     run(path, "--end-operations --for 1s");
     assert!(!run(path, "--for 1s").contains("scenario"));
 }
+
+#[test]
+fn added_operations_are_stored_and_happen_once() {
+    for scenario in ["--tables 2", "my.toml", "--config my.toml"] {
+        let folder = folder_with("operation = [{ at = '5s', do = 'resign' }]");
+        let path = folder.path();
+        let flags = format!("{scenario} --do create-tables --do create-tables+at+1m+every+1h");
+        run(path, &format!("{flags} --for 61s"));
+        for flags in [flags.as_str(), scenario, ""] {
+            assert_has(
+                &run(path, &format!("{flags} --for 61s")),
+                "continuing the scenario",
+            );
+        }
+        assert_eq!(record(path, "leasehold-data").tables.last_id, 4);
+
+        let other = format!("{scenario} --do restart-node+at+20s --for 1m");
+        let refusal = outputs_of(path, 2, &format!("{RUN} {other}"));
+        assert_has(&refusal, "--do can't add to the stored scenario");
+        let replaced = run(path, &format!("{other} --end-operations --change-cluster"));
+        assert_has(&replaced, "There was 1 outage");
+    }
+}
+
+#[test]
+fn added_operation_finds_the_nodes_of_the_stored_cluster() {
+    let folder = folder_with("node-names = ['west', 'east', 'north']");
+    let path = folder.path();
+    run(path, "my.toml --for 10s");
+    assert_has(&run(path, "--do crash-node+east --for 1m"), "1 outage");
+    // No operation remains, so others may follow.
+    assert_has(&run(path, "--do crash-node+west --for 1m"), "1 outage");
+}
+
+#[test]
+fn run_and_check_refuse_the_same_operations() {
+    let folder = tempfile::tempdir().unwrap();
+    for operation in [
+        "kill-node",
+        "crash-node+node9",
+        "start-node",
+        "hotspot",
+        "resign+at+2m",
+    ] {
+        let flags = format!("--tables 1 --for 1m --do {operation}");
+        let [run, check] =
+            [RUN, "check"].map(|command| outputs_of(&folder, 2, &format!("{command} {flags}")));
+        assert_eq!(run, check);
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+}
+
+#[test]
+fn suggested_check_has_the_added_operations() {
+    let folder = folder_with("clock-bound = '5s'\ndrivers = 2");
+    let path = folder.path();
+    let flags = "--config my.toml --do step-clock+driver1+step+3s+at+11m --for 12m";
+    assert_has(
+        &run(path, flags),
+        "leasehold check --config my.toml --tables 2 --partitions 3 --drivers 2 \
+         --do 'step-clock driver1 step 3s at 11m' --for 21m",
+    );
+}
+
+#[test]
+fn scenario_whose_faults_end_has_the_length_that_check_gives_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let checked = json_of(path, 0, "check cut-off-holder --json")["cluster_us"].as_u64();
+    let summary = json_of(path, 0, &format!("{RUN} cut-off-holder --for 1m --json"));
+    assert_eq!(
+        summary["scenario"]["duration_ms"],
+        checked.unwrap().div_ceil(1_000_000) * 1_000
+    );
+    let rest = run(path, "");
+    assert_has(&rest, "The scenario has ended.");
+    assert!(!rest.contains("will not end"), "{rest}");
+    assert_has(&run(path, "cut-off-holder"), "has already ended");
+}
+
+#[test]
+fn each_built_in_scenario_has_an_end() {
+    let list = json_of(".", 0, "scenarios --json");
+    let scenarios = list.as_array().unwrap().iter();
+    for scenario in scenarios.filter(|scenario| scenario["commands"][0] == "run") {
+        let name = scenario["name"].as_str().unwrap();
+        let command = format!("{RUN} {name} --tables 4 --store memory --for 1s --json");
+        let summary = json_of(".", 0, &command);
+        assert!(summary["scenario"]["duration_ms"].is_u64(), "{name}");
+    }
+}
+
+#[test]
+fn run_without_an_end_says_so() {
+    let arguments = "run --listen 127.0.0.1:0 --store memory --tables 1 --do resign";
+    let process = BackgroundProcess::start(command(".", arguments).stdout(Stdio::null()));
+    process.wait_for_log("will not end by itself");
+}

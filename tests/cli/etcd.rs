@@ -34,12 +34,16 @@ fn invalid_store_arguments_are_refused() {
             "expected sled, memory or etcd://",
         ),
         (
-            vec!["run", "--user", "root:secret"],
+            vec!["driver", "--user", "root:secret"],
             "--user requires --store etcd://",
         ),
         (
-            vec!["run", "--store", "memory", "--etcd-cacert", "x"],
+            vec!["driver", "--store", "memory", "--etcd-cacert", "x"],
             "--etcd-cacert requires --store etcd://",
+        ),
+        (
+            vec!["run", "--user", "root:secret"],
+            "remove --user, or use `leasehold driver`",
         ),
         (vec!["leases", "--store", "sled"], "etcd://host:port"),
     ] {

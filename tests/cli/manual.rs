@@ -139,3 +139,35 @@ fn manual_pages_are_formatted_without_warnings() {
         check_with("mandoc", &["-Tlint", "-Wunsupp"], &page);
     }
 }
+
+#[test]
+fn long_help_of_run_is_short() {
+    let help = stdout_of(".", 0, "run --help");
+    assert!(help.lines().count() <= 135, "{help}");
+    assert_fits_80_columns(&help);
+}
+
+#[test]
+fn no_command_lists_flags_that_it_cannot_use() {
+    let folder = tempfile::tempdir().unwrap();
+    stdout_of(&folder, 0, "man .");
+    let fish = stdout_of(".", 0, "completions fish").replace("-l ", "--");
+    for command in commands() {
+        let page = fs::read_to_string(folder.path().join(format!("leasehold-{command}.1")));
+        let subcommand = format!("_using_subcommand {command}\"");
+        let completions = fish.lines().filter(|line| line.contains(&subcommand));
+        let has_etcd = cfg!(feature = "etcd") && command != "run";
+        for text in [
+            stdout_of(".", 0, &[&command, "--help"]),
+            page.unwrap().replace("\\-", "-"),
+            completions.collect(),
+        ] {
+            if command == "driver" {
+                assert_eq!(text.contains("--etcd-cacert"), has_etcd, "{text}");
+                assert!(text.contains("--listen") && !text.contains("--allow-faults"));
+            }
+            let mentions_etcd = text.contains("--etcd-") || text.contains("etcd://");
+            assert!(has_etcd || !mentions_etcd, "{command}: {text}");
+        }
+    }
+}

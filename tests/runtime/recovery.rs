@@ -42,7 +42,7 @@ fn plan(
     let options = StartOptions {
         source,
         may_resize: change_cluster,
-        ends_scenario: false,
+        ..StartOptions::default()
     };
     SimulationStart::plan(store, &given, &options, &SystemEnvironment)
 }

@@ -35,7 +35,7 @@ impl BackgroundProcess {
     /// The standard error so far.
     pub fn stderr(&self) -> String {
         let bytes = std::fs::read(self.stderr.path()).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        super::command::join_wrapped_lines(&String::from_utf8_lossy(&bytes))
     }
 
     /// Waits until the standard error contains a text. Returns the rest of that line.

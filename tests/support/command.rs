@@ -51,7 +51,11 @@ impl Arguments for Vec<&str> {
 pub struct Outcome {
     pub code: i32,
     pub stdout: Vec<u8>,
+    /// The standard error, with the lines of each wrapped error or warning joined again. Where
+    /// those lines break depends on the lengths of temporary paths.
     pub stderr: String,
+    /// The standard error as it was printed.
+    pub wrapped_stderr: String,
     /// Names the process in the message of a failed test.
     name: String,
 }
@@ -63,10 +67,12 @@ impl Outcome {
             let stderr = String::from_utf8_lossy(&output.stderr);
             panic!("{name} ended with {}\n{stderr}", output.status);
         };
+        let wrapped_stderr = String::from_utf8(output.stderr).unwrap();
         Self {
             code,
             stdout: output.stdout,
-            stderr: String::from_utf8(output.stderr).unwrap(),
+            stderr: join_wrapped_lines(&wrapped_stderr),
+            wrapped_stderr,
             name,
         }
     }
@@ -105,6 +111,11 @@ impl fmt::Debug for Outcome {
         writeln!(f, "{} ended with exit code {}", self.name, self.code)?;
         f.write_str(&self.both_outputs())
     }
+}
+
+/// Undoes the line breaks that the program adds to long errors and warnings.
+pub fn join_wrapped_lines(stderr: &str) -> String {
+    stderr.replace("\n    ", " ")
 }
 
 /// A command that starts the program in a folder, with an empty standard input.

@@ -290,7 +290,7 @@ impl Write for BackupOutput {
   leasehold restore leasehold.backup --new-cluster-id --data drill
   leasehold restore leasehold.backup --dry-run      verifies the backup
   ssh host cat leasehold.backup | leasehold restore - --data leasehold-again")]
-#[command(mut_arg("store", |flag| flag.help("Restore into this empty prefix: etcd://HOST:PORT,HOST:PORT/PREFIX")))]
+#[command(mut_arg("store", |flag| flag.help("Restore into this empty prefix: etcd://HOST:PORT,HOST:PORT/PREFIX").conflicts_with("dry_run")))]
 pub(crate) struct Restore {
     /// Backup file to read. `-` is standard input
     file: PathBuf,
@@ -314,7 +314,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with_all = ["longest_lease", "dry_run"])]
     new_cluster_id: bool,
     /// Verify the backup without creating a data directory
-    #[arg(long, conflicts_with_all = ["data", "store"])]
+    #[arg(long, conflicts_with = "data")]
     dry_run: bool,
     /// Print JSON
     #[arg(long)]

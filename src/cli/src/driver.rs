@@ -20,6 +20,7 @@ use leasehold_metadata::start::{
 
 use crate::args::ProtocolArgs;
 use crate::args::given::Given;
+use crate::args::shell::flag;
 use crate::output::{CommandError, counted, print_message, warn};
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
@@ -148,9 +149,9 @@ impl DriverArgs {
             "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));
         if catalog.members().names().is_empty() {
-            let flags = self.service.access.node_flags();
+            let flags = flag("driver", url) + &self.service.access.node_flags();
             print_message(&format!(
-                "waiting for nodes; start each with:\n  leasehold node --name NAME --driver {url}{flags}"
+                "waiting for nodes; start each with:\n  leasehold node --name NAME{flags}"
             ));
         }
 

@@ -1,8 +1,14 @@
-//! The list of commands in `leasehold --help`, and the short help of a command.
+//! The list of commands in `leasehold --help`, and which flags the help of a command shows.
 
 use std::fmt::Write;
+use std::io;
 
-use clap::{Arg, Command};
+use clap::builder::StyledStr;
+use clap::{Arg, ArgGroup, Command};
+
+use crate::args::settings;
+use crate::args::store::ETCD_HEADING;
+use crate::output::wrapped_text;
 
 /// Headings, and the commands below each. A command that is missing here is not listed.
 #[rustfmt::skip]
@@ -75,4 +81,114 @@ fn shorten_flag(flag: Arg) -> Arg {
     let sentence = text.split_once(". ").map_or(text, |(first, _)| first);
     // The manual page has no text for a flag with `hide_short_help`, unless it has a long help.
     flag.help(format!("{sentence}{default}")).long_help(full)
+}
+
+/// Hides the flags that a command can't use, and the examples with them. It still parses these
+/// flags, so that its error can say why they don't work.
+pub(crate) fn hide_unusable(command: Command) -> Command {
+    let name = command.get_name().to_owned();
+    let has_etcd = cfg!(feature = "etcd") && name != "run";
+    let command = command.mut_args(|flag| {
+        let is_unusable = match flag.get_long() {
+            Some("allow-faults") => name == "driver",
+            Some("model") => name == "driver" || name == "init",
+            _ => flag.get_help_heading() == Some(ETCD_HEADING) && !has_etcd,
+        };
+        if is_unusable { flag.hide(true) } else { flag }
+    });
+    match command.get_after_help().filter(|_| !has_etcd) {
+        Some(examples) => {
+            let examples = without_etcd_examples(&examples.to_string());
+            command.after_help(examples)
+        }
+        None => command,
+    }
+}
+
+fn without_etcd_examples(examples: &str) -> String {
+    let mut kept = Vec::new();
+    let mut continues_dropped = false;
+    for line in examples.lines() {
+        let is_dropped = continues_dropped || line.contains("--store etcd");
+        continues_dropped = is_dropped && line.ends_with('\\');
+        if !is_dropped {
+            kept.push(line);
+        }
+    }
+    kept.join("\n")
+}
+
+/// Shortens `run --help`. It only names the flags for tokens and TLS, which few simulations need,
+/// and has only the first sentence of most settings. The manual page keeps the full text.
+pub(crate) fn abridge_run(program: Command) -> Command {
+    const NAMED: [&str; 7] = [
+        "token-file",
+        "reader-token-file",
+        "admin-token-file",
+        "cert-file",
+        "key-file",
+        "trusted-ca-file",
+        "client-cert-auth",
+    ];
+    program.mut_subcommand("run", |run| {
+        let note = wrapped_text(&format!(
+            "To serve other machines, use --{}. The manual page has details on these flags and on the \
+             settings: see `leasehold man --help`.",
+            NAMED.join(", --")
+        ));
+        let examples = run.get_after_long_help().cloned().unwrap_or_default();
+        run.after_long_help(format!("{note}\n\n{examples}"))
+            .mut_args(|flag| match flag.get_long() {
+                Some(name) if NAMED.contains(&name) => flag.hide(true),
+                // The later sentences of these settings list their values.
+                Some("balance" | "layout") => flag,
+                _ if flag.get_help_heading() == Some(settings::HEADING) => flag.long_help(None),
+                _ => flag,
+            })
+    })
+}
+
+/// Prints a help without the empty lines that clap puts between the flags.
+pub(crate) fn print_compact(help: &StyledStr) -> io::Result<()> {
+    /// The indentation of the description of a flag.
+    const DESCRIPTION: &str = "          ";
+    let help = help.ansi().to_string();
+    let mut compact = String::new();
+    let mut previous = "";
+    let mut lines = help.lines().peekable();
+    while let Some(line) = lines.next() {
+        let is_between_flags = line.trim().is_empty()
+            && previous.starts_with(DESCRIPTION)
+            && lines.peek().is_some_and(|next| next.starts_with(' '));
+        if !is_between_flags {
+            let _ = writeln!(compact, "{line}");
+        }
+        previous = line;
+    }
+    // clap removes the colours if the output has none.
+    Command::new("leasehold")
+        .override_help(compact)
+        .print_help()
+}
+
+/// A command without its hidden flags, which the completion scripts would offer.
+pub(crate) fn without_hidden(command: &Command) -> Command {
+    let flags: Vec<_> = command
+        .get_arguments()
+        .filter(|flag| !flag.is_hide_set())
+        .collect();
+    let groups = command.get_groups().map(|group| {
+        let is_shown = |id: &&clap::Id| flags.iter().any(|flag| flag.get_id() == *id);
+        ArgGroup::new(group.get_id()).args(group.get_args().filter(is_shown))
+    });
+    let mut shown = Command::new(command.get_name().to_owned())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .visible_aliases(command.get_visible_aliases().map(str::to_owned))
+        .groups(groups)
+        .args(flags.iter().copied())
+        .subcommands(command.get_subcommands().map(without_hidden));
+    if let Some(version) = command.get_version() {
+        shown = shown.version(version.to_owned()).propagate_version(true);
+    }
+    shown
 }

@@ -50,7 +50,8 @@ use crate::stored_text::describe_storage;
   leasehold init --tables 40 --url http://127.0.0.1:7117
   leasehold init --change-cluster --replicas 5 --store etcd://10.0.0.1/prod
 
-Exit codes: 0 if the cluster is stored, 1 if the store has one already or fails, 2 for wrong usage."
+Exit codes: 0 if the cluster is stored, 1 if the store has one already or fails,
+2 for wrong usage."
 )]
 pub(crate) struct Init {
     /// Create a lost cluster again, with this id. All its drivers must be stopped

@@ -10,6 +10,7 @@ use leasehold_format::codec::breakdown::{self, SizeBreakdown};
 use leasehold_format::codec::{self, Decoded, Format, record};
 use leasehold_stores::backup::is_backup;
 
+use crate::args::shell::flag;
 use crate::output::{CommandError, Context, warn};
 
 /// More than 5,000,000 leases in the largest format.
@@ -89,8 +90,12 @@ pub(crate) fn refuse_directory(path: &Path) -> Result<(), CommandError> {
 
 /// The advice for a directory that is given without `--data`.
 pub(crate) fn suggest_data_flag(directory: &Path) -> String {
-    let directory = directory.display();
-    format!("{directory} is a directory: write --data {directory}")
+    let flag = flag("data", &directory.to_string_lossy());
+    format!(
+        "{} is a directory: write `{}`",
+        directory.display(),
+        flag.trim_start()
+    )
 }
 
 /// Names the right command for the files of leasehold that are not batches.

@@ -17,6 +17,7 @@ pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor, 
 pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
+use leasehold_text::wrap::wrapped_message;
 pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_text};
 use serde::Serialize;
 use serde_json::Value;
@@ -74,7 +75,7 @@ impl CommandError {
         if is_json() {
             tracing::error!("{message}");
         } else {
-            print_above_status(&format!("error: {message}"));
+            print_above_status(&wrapped_message(&format!("error: {message}")));
         }
         ExitCode::from(code)
     }
@@ -191,7 +192,7 @@ pub(crate) fn warn(message: impl Display) {
     if is_json() {
         return tracing::warn!("{message}");
     }
-    print_above_status(&format!("warning: {message}"));
+    print_above_status(&wrapped_message(&format!("warning: {message}")));
 }
 
 /// Escapes the control characters in lines of text, because a name may contain terminal commands.

@@ -5,7 +5,7 @@ use std::panic;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use leasehold_embed::clock::wall_clock;
 use leasehold_format::model::time::WallTime;
@@ -13,6 +13,7 @@ use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::files::NamedFiles;
 use crate::args::given::{Given, flag_names};
+use crate::args::usage;
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
 use crate::driver::DriverArgs;
@@ -108,7 +109,7 @@ impl Command {
             Self::Inspect(command) => command.run(),
             Self::Compare(command) => command.run(&given),
             Self::StoreBench(command) => command.run(),
-            Self::Completions(command) => command.run(program()),
+            Self::Completions(command) => command.run(help::without_hidden(&program())),
             Self::Man(command) => command.run(program()),
         }
     }
@@ -169,7 +170,7 @@ fn hide_caught_panics_of_sled() {
 fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
         let command = compare::describe_settings(args::settings::add_flags(command));
-        let command = help::shorten(command);
+        let command = help::shorten(help::hide_unusable(command));
         args::environment::add_variables(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
             arg.allow_negative_numbers(has_value)
@@ -180,7 +181,7 @@ fn program() -> clap::Command {
 /// Parses the command line and its settings files. Prints errors, `--help` and
 /// `--version`, and then returns the exit code.
 fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
-    let mut program = args::environment::remove_unused(program());
+    let mut program = help::abridge_run(args::environment::remove_unused(program()));
     let matches = program
         .clone()
         .try_get_matches()
@@ -229,12 +230,22 @@ fn with_data_tip(mut error: clap::Error, program: &clap::Command) -> clap::Error
     error
 }
 
+/// Prints a usage error, the help or the version. Returns the exit code.
 fn print_clap_error(error: clap::Error) -> ExitCode {
-    // An error is ignored: the output is closed.
-    let _ = error.print();
-    if error.use_stderr() {
-        ExitCode::from(USAGE_EXIT_CODE)
-    } else {
-        ExitCode::SUCCESS
+    // An error of printing is ignored: the output is closed.
+    match error.kind() {
+        ErrorKind::DisplayHelp => {
+            let _ = help::print_compact(&error.render());
+            ExitCode::SUCCESS
+        }
+        ErrorKind::DisplayVersion => {
+            let _ = error.print();
+            ExitCode::SUCCESS
+        }
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let _ = error.print();
+            ExitCode::from(USAGE_EXIT_CODE)
+        }
+        _ => CommandError::Usage(usage::message(&error)).report(),
     }
 }

@@ -10,13 +10,18 @@ use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_format::codec::Format;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Action, InitialState, Scenario, SimulationStart, StartOptions, keys};
+use leasehold_scenario::{
+    Action, InitialState, PreviousScenario, Scenario, SimulationStart, Source, StartOptions, keys,
+};
+use leasehold_sim::campaign::run_duration;
 use leasehold_sim::plan::trial::Trial;
 use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
@@ -24,8 +29,12 @@ use serde_json::json;
 
 use crate::args::given::Given;
 use crate::args::leases::LeasesArgs;
+use crate::args::operations::{
+    EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
+};
 use crate::args::settings::has_flag;
 use crate::args::shell::{flag, quoted};
+use crate::args::store::STORE_HELP;
 use crate::continuation::{self, Position};
 use crate::live;
 use crate::output::{
@@ -43,68 +52,41 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// Run a simulated cluster that grants and renews leases
 ///
-/// By default, the leases of all partitions are renewed every 2.5 s of cluster time. Each renewal
-/// stores them as one batch in sled, an embedded key-value store. The status line, the final
-/// summary and the dashboard show how much smaller the stored data is than in the naive format.
+/// By default, all leases are renewed every 2.5 s of cluster time, and stored as one batch in sled.
+/// The summary and the dashboard show how much smaller the batches are than in the naive format.
 ///
-/// A new cluster stores each batch whole in the compact format, as Apache Ignite does. With
-/// --format columnar, it mostly stores only the changes (deltas), which are far smaller.
-///
-/// The cluster runs until you stop it. If you start it again with the same data directory, it
-/// continues with its stored state and settings. Any settings that you give replace the stored
-/// ones, but a different size or seed also needs --change-cluster.
-///
-/// A scenario continues at its position, with or without its name, even after a crash. Each of its
-/// operations happens once. A fault that was going on when the run stopped ends early, but a node
-/// stays down after crash-node.
-///
-/// To run real processes instead, see `leasehold driver`.
+/// A later run on the same data directory continues the cluster and its scenario. Settings that you
+/// give replace the stored ones. To run real processes instead, see `leasehold driver`.
 #[derive(Debug, Args)]
+#[command(mut_arg("store", |flag| flag.help(STORE_HELP)))]
 #[command(after_help = "Examples:
   leasehold run                                  25,000 leases in real time
   leasehold run --format columnar                store only the changes
+  leasehold run --do 'crash-node node2 at 30s'   with a fault
   leasehold run --speed max --for 1h             an hour, as fast as possible
-  leasehold run month --speed max --data month   30 days with growth and faults
-  leasehold run failover --speed 10              a scenario, 10 times as fast
-  leasehold run --leases 1000 --data small       a cluster of another size
+  leasehold run failover --speed 10 --data f     a scenario, 10 times as fast
   leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
-  leasehold run --requests 2000 --balance load   with clients, balanced by load
-  leasehold run --config leasehold.toml --speed 10
-  leasehold run my.toml --store memory --listen 127.0.0.1:0
-  leasehold run --tables 40000 --data /var/lib/leasehold
 
-In a settings file, you can use the names of the flags, the keys of a scenario,
-and the key `scenario`:
-  scenario = \"failover\"
-  tables = 1000
-  speed = 60
-  listen = \"127.0.0.1:7117\"
-  log-format = \"json\"
-
-Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
-colours in log lines. On a terminal or at full speed, a repeated warning is
-printed only once, unless a log filter is given.")]
+Environment: RUST_LOG is the default of --log. NO_COLOR disables colours.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
-    /// End the stored scenario instead of continuing it. If you also name a scenario, that one
-    /// starts from its beginning
+    #[command(flatten)]
+    operations: OperationArgs,
+    /// End the stored scenario, and start the given one from its beginning
     #[arg(long, hide_short_help = true)]
     end_operations: bool,
 
-    /// Speed of cluster time: a multiple of real time, or max. With max, a crash of this process
-    /// can lose the writes of the last second of real time. It never loses anything that was
-    /// already shown as stored
+    /// Speed of cluster time: a multiple of real time, or max. With max, a crash can lose the
+    /// last second of writes, but none that was shown as stored
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
 
-    /// End after this cluster time, for example 90s or 1h. Without this flag, a run ends with its
-    /// scenario, or never
+    /// End after this cluster time [default: with the scenario, or never]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
-    /// Change the stored cluster to the given tables, partitions, nodes, replicas and seed. Prints
-    /// what is created and dropped
+    /// Change the stored cluster to the given size and seed
     #[arg(long)]
     change_cluster: bool,
     /// Print the final summary as JSON
@@ -126,9 +108,7 @@ impl Run {
             .service
             .log
             .start_with(omits_repetitions.then(|| repeated.clone()))?;
-        if self.service.store.name() == "etcd" {
-            return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
-        }
+        self.service.store.reject_etcd()?;
         let context = self.service.prepare(self.speed, live, || {
             self.check_new_simulation(given.clone())
         })?;
@@ -163,6 +143,7 @@ impl Run {
         if given.settings.origin("expect") >= Origin::File {
             notes.push("only `leasehold check` tests the expectations of the scenario".to_owned());
         }
+        warn_of_operations_before_their_node(&plan.scenario);
         scenarios::warn_of_limited_steps(&plan.scenario);
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
         let run_for = run_for.map(|time| time.saturating_add(position.pause));
@@ -195,6 +176,9 @@ impl Run {
             describe_renewals(settings),
             context.url
         ));
+        if run_for.is_none() {
+            print_message("this run will not end by itself: press Ctrl-C to stop it, or use --for");
+        }
         if let Some(text) = describe_large_writes(&recovered, self.speed, run_for) {
             print_message(&wrapped_text(&text));
         }
@@ -204,13 +188,57 @@ impl Run {
         context.run(event_loop, view, &repeated, self.json)
     }
 
+    /// Plans the run with the operations of `--do`, and with the end that `check` gives its
+    /// scenario. Both depend on the settings of the stored cluster, which a first plan provides.
     fn plan(
         &self,
         store: &dyn Metastorage,
         given: &Given,
     ) -> Result<SimulationStart, CommandError> {
+        let mut plan = self.plan_as_given(store, given)?;
+        let adds_operations =
+            !self.operations.texts.is_empty() && plan.previous != PreviousScenario::Continued;
+        let scenario = &mut plan.scenario;
+        let needs_duration = scenario.duration.is_none() && scenario.heal.is_some();
+        if !adds_operations && !needs_duration {
+            return Ok(plan);
+        }
+        let mut given = given.clone();
+        if adds_operations {
+            let end = self.run_for.or(scenario.duration).unwrap_or(Duration::MAX);
+            let (end, advice) = match scenario.heal {
+                // Unlike in `check`, --for only interrupts a scenario, and does not move its
+                // `heal`.
+                Some(heal) if heal <= end => (heal, "give an earlier `at`"),
+                _ => (end, EARLIER_OR_LONGER),
+            };
+            self.operations.add_to(scenario, end, advice)?;
+            given
+                .settings
+                .set("operation", json!(scenario.operations), Origin::Flag);
+        }
+        if needs_duration {
+            let duration = run_duration(scenario).next_multiple_of(Duration::from_secs(1));
+            given
+                .settings
+                .set("duration", duration_text(duration), Origin::Flag);
+        }
+        self.plan_as_given(store, &given)
+    }
+
+    fn plan_as_given(
+        &self,
+        store: &dyn Metastorage,
+        given: &Given,
+    ) -> Result<SimulationStart, CommandError> {
+        let unnamed = (!self.operations.texts.is_empty()).then(|| Source {
+            name: UNNAMED.to_owned(),
+            path: None,
+            checksum: None,
+        });
         let options = StartOptions {
-            source: given.source.clone(),
+            source: given.source.clone().or(unnamed),
+            added_operations: self.operations.texts.clone(),
             may_resize: self.change_cluster,
             ends_scenario: self.end_operations,
         };
@@ -241,7 +269,10 @@ impl Run {
 fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> String {
     let source = plan.definition.source.as_ref();
     let name = source.map_or("steady", |source| &source.name);
-    let mut command = format!("leasehold check {}", quoted(name));
+    let mut command = "leasehold check".to_owned();
+    if name != UNNAMED {
+        command += &format!(" {}", quoted(name));
+    }
     if let Some(config) = given.config.as_deref().filter(|config| *config != name) {
         command += &flag("config", config);
     }
@@ -259,6 +290,19 @@ fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> Strin
         if is_chosen && key.value(&plan.scenario) != key.value(&own) {
             command += &flag(key.name, &key.text(&plan.scenario));
         }
+    }
+    let added = &plan.definition.added_operations;
+    for text in added {
+        command += &flag("do", text);
+    }
+    // `check` refuses an added operation that is after the end of its run.
+    let operations = plan.scenario.operations.iter().rev().take(added.len());
+    let latest = operations.map(|operation| operation.at).max();
+    if let Some(latest) = latest.filter(|latest| *latest >= run_duration(&own)) {
+        command += &flag(
+            "for",
+            &duration_text(latest.saturating_add(run_duration(&own))),
+        );
     }
     if plan.scenario.seed != own.seed {
         command += &flag("replay", &plan.scenario.seed.to_string());

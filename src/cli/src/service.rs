@@ -57,9 +57,8 @@ pub(crate) struct ServiceArgs {
     #[command(flatten)]
     pub store: StoreArgs,
 
-    /// Inject store faults. You can add a constant latency, and a random delay of up to TIME. You
-    /// can also set the percentages of failed writes (fail), lost acknowledgements (lose) and
-    /// corrupted reads (corrupt)
+    /// Inject store faults: a constant latency, a random delay of up to TIME, and percentages of
+    /// failed writes, lost acknowledgements and corrupted reads
     #[arg(
         long,
         hide_short_help = true,

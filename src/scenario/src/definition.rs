@@ -25,6 +25,9 @@ pub struct Definition {
     pub source: Option<Source>,
     /// The operations and the simulated world, as in a settings file.
     pub settings: Map<String, Value>,
+    /// The values of `--do`. Their operations are the last ones in `settings`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added_operations: Vec<String>,
     /// The cluster at the start of the scenario.
     pub original: OriginalCluster,
 }

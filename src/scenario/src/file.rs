@@ -325,7 +325,7 @@ mod tests {
                 "[[operation]]\nnod = 'a'\nat = '1s'",
                 "did you mean `node`?",
             ),
-            ("\n[[operation]]\nat = '1s'", "missing field `do`"),
+            ("\n[[operation]]\nat = '1s'", "`do` is missing"),
             ("[[operation]]\nnode = nan", "not a finite number"),
             ("[[expect]]\nat_most = -inf", "not a finite number"),
             ("\nload-skew = 1e999", "not a finite number"),

@@ -24,6 +24,7 @@ mod generator;
 mod incident;
 mod initial_state;
 mod operation;
+mod operation_text;
 mod original_cluster;
 mod parameter;
 mod process;

@@ -1,7 +1,6 @@
 //! Operations of a scenario: what happens, when, and to which processes.
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
@@ -16,7 +15,7 @@ use crate::error::ScenarioError;
 use crate::parameter::{Argument, Parameter};
 use crate::process::{Process, ProcessNames, ProcessSelector};
 use crate::sections;
-use crate::sections::{TableError, check_range, check_time, from_table};
+use crate::sections::{check_range, check_time};
 
 /// Minimum period of an operation.
 const MIN_PERIOD: Duration = Duration::from_millis(10);
@@ -218,16 +217,7 @@ impl Operation {
             .arguments()
             .find(|(parameter, _)| !action.takes(*parameter))
         {
-            let accepted: Vec<_> = action
-                .parameters()
-                .iter()
-                .map(|parameter| parameter.name())
-                .collect();
-            let accepted = if accepted.is_empty() {
-                "only `at` and `every`".to_owned()
-            } else {
-                format!("`at`, `every`, `{}`", accepted.join("`, `"))
-            };
+            let accepted = action.describe_settings();
             return invalid(format!("`{action}` has no `{name}`: it takes {accepted}"));
         }
         for (parameter, argument) in self.arguments() {
@@ -257,23 +247,28 @@ impl Operation {
                 "`prefix` must be cluster/, outage/ or sizes/, or begin with lease/".to_owned(),
             );
         }
-        check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
-        check_range("operation.table", self.table.unwrap_or(1), 1..=i32::MAX)?;
+        self.validate_ranges()
+            .or_else(|error| invalid(error.to_string()))?;
+        self.validate_processes(names).or_else(invalid)
+    }
+
+    fn validate_ranges(&self) -> Result<(), ScenarioError> {
+        check_range("count", self.count(), 1..=MAX_COUNT)?;
+        check_range("table", self.table.unwrap_or(1), 1..=i32::MAX)?;
         // The clocks and delays of a scenario may not fit shorter timings.
-        let percentages = match action {
+        let percentages = match self.action {
             Action::ScaleTimings => 100..=10_000,
             _ => 1..=100,
         };
-        check_range("operation.percent", self.percent(), percentages)?;
+        check_range("percent", self.percent(), percentages)?;
         check_range(
-            "operation.version",
+            "version",
             self.version.unwrap_or(0),
             0..=SUPPORTED_VERSIONS.max,
         )?;
         let step = self.step.unwrap_or_default().unsigned_abs();
-        check_time("operation.step", step, Duration::ZERO..=MAX_STEP)?;
-        check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
-        self.validate_processes(names).or_else(invalid)
+        check_time("step", step, Duration::ZERO..=MAX_STEP)?;
+        check_range("ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)
     }
 
     fn validate_processes(&self, names: &ProcessNames) -> Result<(), String> {
@@ -364,63 +359,6 @@ impl fmt::Display for Operation {
             }
         }
         Ok(())
-    }
-}
-
-/// Parses an action and its settings, such as `restart-node node2 down 30s at 1m`. The default of
-/// `at` is 0.
-impl FromStr for Operation {
-    type Err = ScenarioError;
-
-    fn from_str(text: &str) -> Result<Self, ScenarioError> {
-        let mut words: Vec<_> = text.split_whitespace().collect();
-        let action = Action::ALL
-            .iter()
-            .find(|action| words.first() == Some(&action.name()));
-        // The name of the first setting can be left out if that is a process.
-        let first = action.map_or(Some(&Parameter::Node), |action| action.parameters().first());
-        if let Some(parameter @ (Parameter::Node | Parameter::Target | Parameter::From)) = first
-            && !words.is_empty()
-            && words.len() % 2 == 0
-        {
-            words.insert(1, parameter.name());
-        }
-        words.splice(..0, ["do"]);
-        let mut table = serde_json::Map::new();
-        for pair in words.chunks(2) {
-            let (name, value) = match *pair {
-                // No setting has a digit in its name, so such a word is a value.
-                [name, value] if !name.contains(|character: char| character.is_ascii_digit()) => {
-                    (name, value)
-                }
-                _ => {
-                    let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
-                    return Err(ScenarioError::Invalid(reason.to_owned()));
-                }
-            };
-            let value = match value.parse::<i64>() {
-                Ok(number) if Parameter::named(name).is_some_and(Parameter::is_number) => {
-                    number.into()
-                }
-                // `from_table` reports a text where a number belongs.
-                _ => value.into(),
-            };
-            if table.insert(name.to_owned(), value).is_some() {
-                return Err(ScenarioError::Invalid(match name {
-                    "do" => "an operation has one action: repeat --do for another".to_owned(),
-                    _ => format!("`{name}` is given twice: remove one"),
-                }));
-            }
-        }
-        table.entry("at").or_insert("0s".into());
-        from_table(&table).map_err(|TableError { key, reason }| {
-            ScenarioError::Invalid(
-                match key.filter(|key| key != "do" && !reason.starts_with("unknown field")) {
-                    Some(key) => format!("{key}: {reason}"),
-                    None => reason,
-                },
-            )
-        })
     }
 }
 
@@ -655,6 +593,20 @@ impl Action {
     /// Whether the action takes this parameter.
     pub fn takes(self, parameter: Parameter) -> bool {
         self.parameters().contains(&parameter)
+    }
+
+    /// Lists the settings that the action takes, for an error.
+    pub(crate) fn describe_settings(self) -> String {
+        let names: Vec<_> = self
+            .parameters()
+            .iter()
+            .map(|parameter| parameter.name())
+            .collect();
+        if names.is_empty() {
+            "only `at` and `every`".to_owned()
+        } else {
+            format!("`at`, `every`, `{}`", names.join("`, `"))
+        }
     }
 
     /// Whether the action needs a simulated store.

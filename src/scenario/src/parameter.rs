@@ -108,6 +108,19 @@ impl Parameter {
         )
     }
 
+    /// Whether the value is a duration.
+    pub(crate) const fn is_time(self) -> bool {
+        matches!(
+            self,
+            Self::For | Self::Down | Self::Delay | Self::Step | Self::Age
+        )
+    }
+
+    /// Whether the value names processes.
+    pub(crate) const fn is_process(self) -> bool {
+        matches!(self, Self::Node | Self::Target | Self::From | Self::To)
+    }
+
     /// Whether an operation still has an effect if the value is 0.
     pub(crate) const fn may_be_zero(self) -> bool {
         matches!(self, Self::Down | Self::Version)

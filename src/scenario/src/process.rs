@@ -4,6 +4,7 @@ use std::fmt;
 
 use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::node_names::{UnknownNode, list_nodes, numbered_nodes};
+use leasehold_metadata::counted::counted;
 
 use crate::error::ScenarioError;
 
@@ -151,15 +152,27 @@ impl ProcessNames {
                 .map(Process::Driver)
                 .or_else(|| self.node(name).ok().map(Process::Node)),
         };
-        process.map(ProcessSelector::One).ok_or_else(|| {
-            ScenarioError::Invalid(format!(
-                "there is no `{name}` among {} nodes and {} drivers: write all, nodes, drivers, store, a \
+        let unknown = || ScenarioError::Invalid(self.describe_unknown(name));
+        process.map(ProcessSelector::One).ok_or_else(unknown)
+    }
+
+    fn describe_unknown(&self, name: &str) -> String {
+        let drivers = counted(self.drivers as u64, "driver");
+        let needed = match name {
+            STANDBY => Some(2),
+            _ => number(name, "driver").filter(|number| *number > 0),
+        };
+        match needed {
+            Some(needed) => format!(
+                "there is no `{name}`, because the cluster has {drivers}: use --drivers {needed}"
+            ),
+            None => format!(
+                "there is no `{name}` among {} and {drivers}: write all, nodes, drivers, store, a \
                  driver such as driver1, or one of {}",
-                self.nodes.len(),
-                self.drivers,
+                counted(self.nodes.len() as u64, "node"),
                 list_nodes(&self.nodes)
-            ))
-        })
+            ),
+        }
     }
 }
 

@@ -594,7 +594,7 @@ mod tests {
             ),
             (
                 "[[operation]]\nat = '1s'\ndo = 'cut'\nfrom = 'node4'",
-                "no `node4` among 3 nodes and 1 drivers",
+                "no `node4` among 3 nodes and 1 driver:",
             ),
             (
                 "[[operation]]\nat = '1s'\ndo = 'compact-history'\nfor = '3s'",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
 use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
+use leasehold_metadata::catalog::error::plain_message;
 use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
@@ -41,20 +42,35 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
         };
         TableError {
             key: table.iter().find(fails_alone).map(|(key, _)| key.clone()),
-            reason: format!("{reason}{}", nearest_name_hint(&reason)),
+            reason: plain_message(&reason) + &nearest_name_hint(&reason),
         }
     })
 }
 
 /// The valid name that is most like the given one. A name that begins with the given one is a
-/// better hint than one with few different letters.
+/// better hint than one with few different letters. Words of other tools count as ours.
 pub(crate) fn nearest_name<T: AsRef<str>>(
     given: &str,
     valid: impl Iterator<Item = T>,
 ) -> Option<T> {
+    const SYNONYMS: [(&str, &str); 9] = [
+        ("kill", "crash"),
+        ("reboot", "restart"),
+        ("suspend", "pause"),
+        ("isolate", "partition"),
+        ("disconnect", "partition"),
+        ("leader", "driver"),
+        ("etcd", "store"),
+        ("pause-store", "stall-store"),
+        ("add-table", "create-table"),
+    ];
+    let mut given = given.to_lowercase();
+    for (other, ours) in SYNONYMS {
+        given = given.replace(other, ours);
+    }
     valid.min_by_key(|valid| {
-        let distance = strsim::damerau_levenshtein(given, valid.as_ref());
-        (!valid.as_ref().starts_with(given), distance)
+        let distance = strsim::damerau_levenshtein(&given, valid.as_ref());
+        (!valid.as_ref().starts_with(&given), distance)
     })
 }
 

@@ -26,12 +26,20 @@ const CHANGED_SCENARIO: &str = "it has changed since it was started on this clus
     To start the new version from its beginning, add --end-operations, or choose\n\
     another directory with --data.";
 
+const OTHER_OPERATIONS: &str = "--do can't add to the stored scenario, which has not ended\n\
+    To continue that scenario, run the command without --do.\n\
+    To drop its remaining operations and start yours, add --end-operations.\n\
+    To keep it, choose another directory with --data.";
+
 /// What the user asks of `leasehold run`, apart from the settings.
 #[derive(Clone, Debug, Default)]
 pub struct StartOptions {
     /// Where the given scenario comes from. Without a source, given operations run once and are
     /// not stored.
     pub source: Option<Source>,
+    /// The values of `--do`. The stored scenario continues if it has the same ones. To start a new
+    /// scenario, the caller must add their operations to the end of the given ones.
+    pub added_operations: Vec<String>,
     /// Whether the size of the stored cluster may change.
     pub may_resize: bool,
     /// Whether the stored scenario ends, so that a given one starts from its beginning.
@@ -81,7 +89,7 @@ impl SimulationStart {
     ///
     /// # Errors
     /// As [`Start::plan_simulation`], or if the scenario is invalid, needs a simulated store, or
-    /// has changed before its end.
+    /// has changed before its end, or if added operations would replace stored ones.
     pub fn plan(
         store: &dyn Metastorage,
         given: &Settings,
@@ -95,6 +103,12 @@ impl SimulationStart {
         match stored {
             Some(stored) if stored.is_continued_by(given, options)? => {
                 Self::continue_stored(store, stored, given, options, environment)
+            }
+            Some(stored) if !options.added_operations.is_empty() => {
+                if stored.has_remaining_operations() && !options.ends_scenario {
+                    return Err(SettingError(OTHER_OPERATIONS.to_owned()).into());
+                }
+                Self::start_new(store, Some(stored), given, options, environment)
             }
             Some(stored) if stored.is_changed_before_end(options) => {
                 Err(SettingError(CHANGED_SCENARIO.to_owned()).into())
@@ -140,6 +154,7 @@ impl SimulationStart {
             started_at: start.record.settings.operations_from,
             source: options.source.clone(),
             settings: Map::new(),
+            added_operations: options.added_operations.clone(),
             original: OriginalCluster {
                 nodes: scenario.process_names().nodes().to_vec(),
                 timings: scenario.timings,
@@ -206,6 +221,7 @@ impl SimulationStart {
         // The file may have been moved.
         if let (Some(given), Some(source)) = (&options.source, &mut definition.source)
             && given.checksum == source.checksum
+            && (given.checksum.is_some() || given.path.is_some())
         {
             *source = given.clone();
         }
@@ -300,11 +316,15 @@ impl StoredScenario {
         let Some(stored_source) = &self.definition.source else {
             return Ok(false);
         };
-        if options.ends_scenario {
+        let added = &self.definition.added_operations;
+        let adds_others =
+            !options.added_operations.is_empty() && options.added_operations != *added;
+        if options.ends_scenario || adds_others {
             return Ok(false);
         }
-        let has_same_operations =
-            Scenario::from_settings(given)?.operations == self.scenario.operations;
+        let mut own = self.scenario.operations.clone();
+        own.truncate(own.len().saturating_sub(added.len()));
+        let has_same_operations = Scenario::from_settings(given)?.operations == own;
         let checksum = options.source.as_ref().and_then(|source| source.checksum);
         Ok(match checksum {
             // The file of `--config` can replace the operations of a scenario.
@@ -333,6 +353,7 @@ impl StoredScenario {
         options: &StartOptions,
     ) -> Result<Settings, ScenarioError> {
         let mut rest = given.clone();
+        rest.remove("operation");
         let source = options.source.as_ref();
         if source.is_some_and(|source| source.checksum.is_some()) {
             for key in keys().filter(|key| given.origin(key.name) <= Origin::File) {
@@ -365,8 +386,12 @@ impl StoredScenario {
         PreviousScenario::Ended {
             name: source.name.clone(),
             position: self.progress.position,
-            has_remaining_operations: !self.progress.has_ended(&self.scenario)
-                && !self.progress.remaining(&self.scenario).is_empty(),
+            has_remaining_operations: self.has_remaining_operations(),
         }
+    }
+
+    fn has_remaining_operations(&self) -> bool {
+        !self.progress.has_ended(&self.scenario)
+            && !self.progress.remaining(&self.scenario).is_empty()
     }
 }

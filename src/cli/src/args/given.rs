@@ -18,6 +18,7 @@ use toml::Value;
 
 use crate::args::files::NamedFiles;
 use crate::args::settings::{COMMANDS, affects, given_flags};
+use crate::args::usage::describe_source;
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::CommandError;
 use crate::scenarios;
@@ -281,7 +282,7 @@ fn check_value(command: &Command, flag: &str, value: &str) -> Result<(), String>
 /// The reason of a clap error, without the usage text.
 fn reason(error: &clap::Error) -> String {
     if let Some(source) = std::error::Error::source(error) {
-        return source.to_string();
+        return describe_source(source);
     }
     let given = match error.get(ContextKind::InvalidValue) {
         Some(ContextValue::String(given)) if !given.is_empty() => format!("`{given}`"),

@@ -6,10 +6,12 @@ pub(crate) mod files;
 pub(crate) mod given;
 pub(crate) mod ignite;
 pub(crate) mod leases;
+pub(crate) mod operations;
 pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod store;
 pub(crate) mod tls;
+pub(crate) mod usage;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -68,9 +70,7 @@ pub(crate) struct AccessArgs {
     listen: Option<SocketAddr>,
     #[command(flatten)]
     tokens: TokenArgs,
-    /// Allow clients to inject simulated faults over HTTP, even if other machines can reach the
-    /// address of --listen. On a loopback address, faults are always allowed. This applies only to
-    /// `run`
+    /// Allow faults over HTTP even if other machines can reach --listen
     #[arg(long, hide_short_help = true)]
     allow_faults: bool,
     #[command(flatten)]
@@ -107,7 +107,7 @@ impl AccessArgs {
             .token_file
             .as_ref()
             .and_then(|file| std::path::absolute(file).ok())
-            .map(|file| format!(" --token-file {}", file.display()));
+            .map(|file| shell::flag("token-file", &file.to_string_lossy()));
         let tls = self
             .tls_files()
             .ok()

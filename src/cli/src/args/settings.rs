@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::input::{MAX_SETTINGS_BYTES, read_text};
 
-pub(super) const HEADING: &str =
+pub(crate) const HEADING: &str =
     "Settings (a default applies if no file or stored cluster has a value)";
 
 /// The commands that take settings.

@@ -24,9 +24,65 @@ pub(crate) fn flag(name: &str, value: &str) -> String {
 /// An argument for a shell command. It is in quotes if it has special characters.
 pub(crate) fn quoted(argument: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,".contains(c);
-    if argument.chars().all(is_plain) {
+    if !argument.is_empty() && argument.chars().all(is_plain) {
         argument.to_owned()
     } else {
         format!("'{}'", argument.replace('\'', r"'\''"))
+    }
+}
+
+/// A command in lines of at most 80 columns that a shell joins again. A line breaks only before a
+/// flag, and never within quotes.
+pub(crate) fn wrapped_command(command: &str) -> String {
+    /// Leaves room for the backslash.
+    const MAX_WIDTH: usize = 78;
+    let mut lines = vec![String::new()];
+    for part in split_before_flags(command) {
+        match lines.last_mut() {
+            Some(line) if line.is_empty() || line.len() + part.len() <= MAX_WIDTH => {
+                line.push_str(part);
+            }
+            _ => lines.push(part.trim_start().to_owned()),
+        }
+    }
+    lines.join(" \\\n")
+}
+
+/// Splits a command of [`quoted`] arguments before the space that precedes each flag.
+fn split_before_flags(command: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut is_quoted = false;
+    for (index, character) in command.char_indices() {
+        let (before, rest) = command.split_at(index);
+        if character == '\'' {
+            is_quoted = !is_quoted && !before.ends_with('\\');
+        } else if !is_quoted && rest.starts_with(" --") {
+            parts.push(&command[start..index]);
+            start = index;
+        }
+    }
+    parts.push(&command[start..]);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_breaks_only_between_flags() {
+        let flags = [
+            flag("data", "it's --not a flag\\"),
+            flag("do", "crash-node node3 at 100s"),
+            flag("replay", "1"),
+        ];
+        for length in 1..60 {
+            let command = format!("leasehold check {}{}", "x".repeat(length), flags.concat());
+            let wrapped = wrapped_command(&command);
+            assert_eq!(wrapped.replace("\\\n", ""), command);
+            assert!(wrapped.lines().all(|line| line.len() <= 80), "{wrapped}");
+            assert!(flags.iter().all(|flag| wrapped.contains(flag.trim_start())));
+        }
     }
 }

@@ -20,13 +20,17 @@ use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
 use crate::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::output::CommandError;
 
+/// The help of `--store` for a command that can't use etcd.
+pub(crate) const STORE_HELP: &str = "Store for the leases: sled (in the data directory) or memory";
+
+const STORE_HELP_WITH_ETCD: &str = "Store for the leases: sled (in the data directory), memory or an \
+    etcd. Write an etcd as etcd://HOST:PORT,HOST:PORT/PREFIX";
+
 /// The store that `run` or `driver` writes to.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Store for the leases: sled, memory or, for `driver`, an etcd. sled keeps them on disk, in
-    /// the data directory. memory loses them when the process ends. Write an etcd as
-    /// etcd://HOST:PORT,HOST:PORT/PREFIX
-    #[arg(long, value_name = "STORE", default_value = "sled")]
+    #[arg(long, value_name = "STORE", default_value = "sled",
+        help = if cfg!(feature = "etcd") { STORE_HELP_WITH_ETCD } else { STORE_HELP })]
     store: StoreChoice,
     #[command(flatten)]
     etcd: EtcdArgs,
@@ -36,7 +40,7 @@ pub(crate) struct StoreArgs {
 #[derive(Debug, Args)]
 pub(crate) struct EtcdSource {
     /// Read from this etcd: etcd://HOST:PORT,HOST:PORT/PREFIX
-    #[arg(long, value_name = "ADDRESS", group = "source")]
+    #[arg(long, value_name = "ADDRESS", group = "source", hide = cfg!(not(feature = "etcd")))]
     store: Option<EtcdAddress>,
     #[command(flatten)]
     etcd: EtcdArgs,
@@ -48,6 +52,10 @@ pub(crate) struct BenchTarget {
     /// The store to measure: sled, or an etcd with an unused key prefix, written as
     /// etcd://HOST:PORT[,HOST:PORT…]/PREFIX
     #[arg(long, value_name = "STORE")]
+    #[cfg_attr(
+        not(feature = "etcd"),
+        arg(help = "The store to measure: sled. This build has no etcd support")
+    )]
     store: StoreChoice,
     #[command(flatten)]
     etcd: EtcdArgs,
@@ -68,28 +76,28 @@ impl BenchTarget {
 }
 
 /// Heading of the flags for etcd in the help.
-const HEADING: &str = "With etcd";
+pub(crate) const ETCD_HEADING: &str = "With etcd";
 
 /// TLS files and credentials for etcd.
 #[derive(Debug, Args)]
 struct EtcdArgs {
     /// CA certificates to verify the etcd members with. Selects TLS, as etcds://… does [env:
     /// ETCDCTL_CACERT]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE")]
     etcd_cacert: Option<PathBuf>,
     /// Client certificate for etcd [env: ETCDCTL_CERT]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_key")]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE", requires = "etcd_key")]
     etcd_cert: Option<PathBuf>,
     /// Private key of the client certificate [env: ETCDCTL_KEY]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_cert")]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
     /// etcd user. Avoid giving the password here, because other users of this machine can see the
     /// command line [env: ETCDCTL_USER]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "NAME[:PASSWORD]")]
     user: Option<UserArg>,
     /// File with the password on its first line. You can also put the password itself into
     /// ETCDCTL_PASSWORD
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 
@@ -154,6 +162,20 @@ impl StoreArgs {
             StoreChoice::Sled => "sled",
             StoreChoice::Memory => "memory",
             StoreChoice::Etcd(_) => "etcd",
+        }
+    }
+
+    /// Fails if the store or another flag is for etcd, which a simulated cluster can't use.
+    pub(crate) fn reject_etcd(&self) -> Result<(), CommandError> {
+        let flag = match self.store {
+            StoreChoice::Etcd(_) => Some("--store etcd://…"),
+            _ => self.etcd.first_given(),
+        };
+        match flag {
+            Some(flag) => Err(CommandError::Usage(format!(
+                "a simulated cluster is stored in sled or in memory: remove {flag}, or use `leasehold driver` for etcd"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -243,21 +265,28 @@ impl EtcdArgs {
         Ok(options)
     }
 
-    /// Fails if a flag for etcd is given with another store.
-    fn reject_if_given(&self) -> Result<(), CommandError> {
-        for (name, given) in [
+    /// The name of a flag for etcd, if one is given.
+    fn first_given(&self) -> Option<&'static str> {
+        let flags = [
             ("--etcd-cacert", self.etcd_cacert.is_some()),
             ("--etcd-cert", self.etcd_cert.is_some()),
             ("--user", self.user.is_some()),
             ("--password-file", self.password_file.is_some()),
-        ] {
-            if given {
-                return Err(CommandError::Usage(format!(
-                    "{name} requires --store etcd://…"
-                )));
-            }
+        ];
+        let (name, _) = flags.into_iter().find(|(_, is_given)| *is_given)?;
+        Some(name)
+    }
+
+    /// Fails if a flag for etcd is given with another store.
+    fn reject_if_given(&self) -> Result<(), CommandError> {
+        let Some(name) = self.first_given() else {
+            return Ok(());
+        };
+        let mut message = format!("{name} requires --store etcd://…");
+        if cfg!(not(feature = "etcd")) {
+            message += &format!(", but {}", DaemonError::EtcdUnsupported);
         }
-        Ok(())
+        Err(CommandError::Usage(message))
     }
 
     fn user(&self) -> Result<Option<User>, CommandError> {

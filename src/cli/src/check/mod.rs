@@ -18,25 +18,25 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::{DurationExt, MILLISECOND, SignedDuration};
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Action, Operation, Scenario, keys};
+use leasehold_scenario::{Action, Scenario, keys};
 use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
-use leasehold_sim::check::Budgets;
-use leasehold_sim::first_renewal;
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
 
 use crate::args::given::Given;
+use crate::args::operations::{
+    EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
+};
 use crate::args::shell::{flag, quoted};
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
-use crate::check::report::UNNAMED;
 use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
 use crate::output::{self, CommandError, print_message, warn};
@@ -82,11 +82,8 @@ pub(crate) struct Check {
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Add a fault or another operation, such as 'pause-driver for 3s'. Write the action first,
-    /// then its process and its settings as in a scenario file. Without `at`, it happens once the
-    /// partitions are served. You can repeat the flag
-    #[arg(long = "do", value_name = "OPERATION")]
-    operations: Vec<String>,
+    #[command(flatten)]
+    operations: OperationArgs,
     /// Seeds to run: the first N, or a range. Seeds count from 0. The range A..B excludes B, and
     /// A..=B includes it [default: 600, or the scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
@@ -189,51 +186,7 @@ impl Check {
     /// The scenario of a command line without a file and without operations.
     fn default_scenario(&self) -> Option<&'static str> {
         let has_file = self.given.scenario.is_some() || self.given.config.is_some();
-        (!has_file && self.operations.is_empty()).then_some("swarm")
-    }
-
-    /// Adds the operations of `--do`.
-    fn add_operations(&self, scenario: &mut Scenario) -> Result<(), CommandError> {
-        let invalid = |text, error| CommandError::Usage(format!("--do '{text}': {error}"));
-        let mut operations = Vec::new();
-        // As in a scenario file, an operation can name a node that any other operation adds.
-        let mut names = scenario.all_process_names();
-        for text in &self.operations {
-            let operation: Operation = text.parse().map_err(|error| invalid(text, error))?;
-            if let (Action::AddNode, Some(node)) = (operation.action, &operation.node) {
-                names.add_node(node);
-            }
-            operations.push((text, operation));
-        }
-        for (text, mut operation) in operations {
-            operation
-                .validate(&names)
-                .map_err(|error| invalid(text, error))?;
-            if !text.split_whitespace().any(|word| word == "at") {
-                operation.at = match scenario.initial_state {
-                    // A new cluster has no leases yet.
-                    None => Budgets::of(scenario)
-                        .recovery
-                        .next_multiple_of(Duration::from_secs(1)),
-                    // A driver must become active first, and nodes with connections must confirm
-                    // its term.
-                    Some(_) => {
-                        let renewal = first_renewal(scenario) + scenario.timings.renewal_interval();
-                        // A node of Ignite that stops before this renewal has its shortest outage.
-                        if scenario.world_rules().nodes_watch_store {
-                            renewal + MILLISECOND
-                        } else {
-                            renewal
-                        }
-                    }
-                };
-            }
-            if let Some(reason) = why_ineffective(&operation, scenario) {
-                return Err(CommandError::Usage(format!("--do '{text}': {reason}")));
-            }
-            scenario.operations.push(operation);
-        }
-        Ok(())
+        (!has_file && self.operations.texts.is_empty()).then_some("swarm")
     }
 
     /// The scenario with the settings of the command line, validated.
@@ -273,12 +226,13 @@ impl Check {
         }
         self.store.restrict(&mut scenario);
         scenario.validate().map_err(invalid)?;
-        self.add_operations(&mut scenario)?;
+        let end = end_of_operations(&scenario);
+        self.operations
+            .add_to(&mut scenario, end, EARLIER_OR_LONGER)?;
         scenario
             .validate()
             .and_then(|()| self.store.validate(&scenario))
             .map_err(invalid)?;
-        let end = end_of_operations(&scenario);
         for operation in scenario
             .operations
             .iter()
@@ -298,7 +252,7 @@ impl Check {
     fn has_changed(&self, name: &str, scenario: &Scenario) -> Result<bool, CommandError> {
         let built_in = Scenario::from_settings(&scenarios::load(name, &[])?.settings)?;
         Ok(scenario.initial_state.is_some()
-            || !self.operations.is_empty()
+            || !self.operations.texts.is_empty()
             || run_duration(scenario) != run_duration(&built_in)
             || keys()
                 .filter(|key| key.name != "duration")
@@ -395,7 +349,7 @@ impl Check {
                 .initial_state
                 .as_ref()
                 .map(|state| state.catalog.clone()),
-            show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
+            show_objects: self.cluster.flag().is_some() || !self.operations.texts.is_empty(),
             expectations: if summary.seeds > 0 && summary.failed.is_none() {
                 summary.evaluate(&scenario.expectations)
             } else {
@@ -428,7 +382,12 @@ impl Check {
         flags.extend(self.given.config.clone().map(|file| ("config", file)));
         flags.extend(self.cluster.flag());
         flags.extend(self.run_for.map(|time| ("for", duration_text(time))));
-        flags.extend(self.operations.iter().map(|text| ("do", text.clone())));
+        flags.extend(
+            self.operations
+                .texts
+                .iter()
+                .map(|text| ("do", text.clone())),
+        );
         flags
             .iter()
             .map(|(name, value)| flag(name, value))
@@ -689,47 +648,6 @@ impl Check {
 /// The time from which no operation runs.
 fn end_of_operations(scenario: &Scenario) -> Duration {
     run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
-}
-
-/// Why an operation would change nothing if it were added to the schedule of a scenario.
-fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
-    let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
-    let slows_clock = operation.action != Action::WrongClock
-        && operation.step.map_or(
-            operation.ppm.is_some_and(i64::is_negative),
-            SignedDuration::is_negative,
-        );
-    if operation.at >= end_of_operations(scenario) {
-        Some("it is too late for this run: give an earlier `at` or a longer --for")
-    } else if is_first && operation.action == Action::StartNode {
-        Some("all nodes are up: put a `crash-node` before it")
-    } else if is_first && slows_clock && scenario.clocks.max_offset.is_zero() {
-        Some("a simulated clock is never behind true time: set the other clocks forward instead")
-    } else {
-        None
-    }
-}
-
-/// Warns of each operation that happens only before `add-node` has started its node.
-fn warn_of_operations_before_their_node(scenario: &Scenario) {
-    let initial = scenario.process_names();
-    for operation in &scenario.operations {
-        let Some(node) = &operation.node else {
-            continue;
-        };
-        let is_added_before = scenario.operations.iter().any(|other| {
-            other.action == Action::AddNode
-                && other.node == operation.node
-                && other.at < operation.at
-        });
-        let may_exist = is_added_before || initial.node(node).is_ok();
-        let may_happen_later = operation.every.is_some() || operation.on.is_some();
-        if operation.action != Action::AddNode && !may_exist && !may_happen_later {
-            warn(format!(
-                "`{operation}` happens before {node} is added: give it a later `at`"
-            ));
-        }
-    }
 }
 
 /// Whether a group exists at the start, or an operation may create it.

@@ -17,6 +17,8 @@ use leasehold_sim::explanation::{Explanation, TimelineEntry};
 use leasehold_sim::shrink::ShrinkResult;
 use serde_json::{Value, json};
 
+use crate::args::operations::UNNAMED;
+use crate::args::shell::wrapped_command;
 use crate::basis::{Basis, SIMULATED};
 use crate::build_info;
 use crate::check::{expectations, metrics, outages};
@@ -25,9 +27,6 @@ use crate::output::{
     short_duration, wrapped_list, wrapped_text,
 };
 use crate::output_file;
-
-/// Name in messages of the scenario that has only the operations of `--do`.
-pub(crate) const UNNAMED: &str = "what-if";
 
 /// Settings and duration of a campaign.
 pub(crate) struct CampaignInfo<'a> {
@@ -125,7 +124,7 @@ impl ViolationReport {
         let _ = writeln!(
             tail,
             "\nTo see the events that led to the violation, run:\n{}",
-            wrapped_text(&self.replay_command(info)).replace('\n', " \\\n")
+            wrapped_command(&self.replay_command(info))
         );
 
         let room = MAX_LINES.saturating_sub(

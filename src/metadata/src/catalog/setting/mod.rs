@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::catalog::duration::duration_text;
-use crate::catalog::error::SettingError;
+use crate::catalog::error::{SettingError, plain_message};
 pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 
 /// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
@@ -244,7 +244,7 @@ impl Key {
     pub fn check(&self, value: &Value) -> Result<(), SettingError> {
         let names = self.fields.iter().map(|name| (*name).to_owned());
         let fields = Value::Object(names.zip(self.form.parse(value)?).collect());
-        (self.check_fields)(fields).map_err(|error| SettingError(error.to_string()))
+        (self.check_fields)(fields).map_err(|error| SettingError(plain_message(&error.to_string())))
     }
 
     /// Whether its serialized field is a time in milliseconds.
