@@ -357,6 +357,49 @@ fn summary_as_json_has_the_sums_of_sizes() {
 }
 
 #[test]
+fn summary_has_the_times_of_sizes() {
+    let folder = folder();
+    let summary = json_of(folder.path(), 0, &format!("{RUN} --json"));
+    let sizes = json_of(folder.path(), 0, "sizes --json");
+    for format in summary["format_sample"]["formats"].as_array().unwrap() {
+        let stored = &sizes["summary"]["formats"][format["format"].as_str().unwrap()];
+        for time in ["encode_us", "decode_us"] {
+            assert!(format[time].is_f64(), "{format}");
+            assert_eq!(format[time], stored[time], "{format}");
+        }
+    }
+}
+
+#[test]
+fn continued_run_does_not_call_its_own_bytes_all() {
+    let folder = folder();
+    let total = |command| {
+        let text = stdout_of(folder.path(), 0, command);
+        text.lines().nth(1).unwrap().to_owned()
+    };
+    assert_eq!(total(RUN), total("sizes"));
+    assert!(total(RUN).contains(" in this run, "));
+    assert!(total("sizes").contains(" in all, "));
+}
+
+#[test]
+fn commit_times_include_simulated_delays() {
+    let folder = folder();
+    let scenario = "operation = [{ at = '1s', do = 'slow-store', for = '1h', delay = '900ms' }]";
+    fs::write(folder.path().join("slow.toml"), scenario).unwrap();
+    for flags in ["--store-faults latency=900ms", "slow.toml --data other"] {
+        let summary = json_of(folder.path(), 0, &format!("{RUN} {flags} --json"));
+        let times = &summary["commit_times"];
+        assert_eq!(times["has_simulated_delays"], true, "{times}");
+        assert!(
+            times["store_us"]["median"].as_f64().unwrap() > 890e3,
+            "{times}"
+        );
+        assert!(times["store_us"]["p99"].is_null(), "{times}");
+    }
+}
+
+#[test]
 fn running_cluster_is_compared_and_has_samples_and_metrics() {
     let folder = folder();
     let run = "run --tables 4 --data mine --lease-interval 8s --listen 127.0.0.1:0";

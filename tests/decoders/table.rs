@@ -470,7 +470,7 @@ fn size_record_content(row: &SizeRecord) -> Vec<u8> {
 
 fn reencode_size_bucket(bytes: &[u8]) -> Option<Vec<u8>> {
     let sums = SizeSums::decode(bytes).ok()?;
-    let mut twice = sums;
+    let mut twice = sums.clone();
     twice.append(&sums);
     assert!(SizeSummary::from(&twice).rows > 0);
     Some(sums.encode())

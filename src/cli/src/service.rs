@@ -314,6 +314,7 @@ impl ServiceContext {
         } = self;
         let run_for = event_loop.run_for();
         event_loop.start_store_threads(&command_queue)?;
+        let is_continued = view.leases().is_some();
         let sampler = FormatSampler::start(view.clone()).context("can't start a thread")?;
         let service = Service {
             view: view.clone(),
@@ -331,6 +332,7 @@ impl ServiceContext {
                 unstored_outages: event_loop.unstored_outages(),
                 broken_assumptions: event_loop.broken_assumptions(),
                 check_command,
+                is_continued,
             });
             // The receiver may be gone if the process is ending.
             let _ = ended.send(());
@@ -384,7 +386,10 @@ impl ServiceContext {
         }
         let caveats = result?;
         sampler.finish();
-        let status = view.status();
+        let status = Status {
+            format_sample: view.format_summary(),
+            ..view.status()
+        };
         let stored = view.size_summary();
         if json {
             live::print_summary_json(&status_text::summary_json(

@@ -14,7 +14,7 @@ use crate::output::{
     Table, against_naive, bytes, count, counted, decimal, factor, misread_warning, rounded_micros,
     short_duration, wrapped_text,
 };
-use crate::stored_text::describe_stored;
+use crate::stored_text::{TIMES_NOTE, describe_stored};
 
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
@@ -76,8 +76,8 @@ pub(crate) fn detail_lines(
     if let Some(run_for) = run_for {
         lines.push(progress_line(status, run_for, position));
     } else {
-        if let Some(times) = describe_mean_commit(status) {
-            lines.push(format!("the average commit takes {times}"));
+        if let Some(times) = describe_median_commit(status) {
+            lines.push(format!("the median commit takes {times}"));
         }
         lines.extend(codec_line(status));
     }
@@ -90,8 +90,8 @@ pub(crate) fn detail_lines(
     lines.join("\n")
 }
 
-/// The mean real times of this process's commits, as the end of a sentence.
-fn describe_mean_commit(status: &Status) -> Option<String> {
+/// The median times of this process's commits, as the end of a sentence.
+fn describe_median_commit(status: &Status) -> Option<String> {
     let times = status.commit_times?;
     let place = if times.is_sync_deferred {
         " without fsync"
@@ -102,12 +102,12 @@ fn describe_mean_commit(status: &Status) -> Option<String> {
     };
     Some(format!(
         "{} to encode and {} to store{place}",
-        rounded_micros(times.encode_us),
-        rounded_micros(times.store_us),
+        rounded_micros(times.encode_us.median),
+        rounded_micros(times.store_us.median),
     ))
 }
 
-/// The shortest times of the codec for a whole batch, in the stored format and in the naive one.
+/// The median times of the codec for a whole batch, in the stored format and in the naive one.
 fn codec_line(status: &Status) -> Option<String> {
     let formats = &status.format_sample.as_ref()?.formats;
     let times = |format: &FormatMeasurement| {
@@ -126,7 +126,7 @@ fn codec_line(status: &Status) -> Option<String> {
     } else {
         "codec alone"
     };
-    let mut line = format!("{subject}, best of ≤ 5: encode {encode}, decode {decode}");
+    let mut line = format!("{subject}: encode {encode}, decode {decode}");
     let [naive, ..] = formats;
     if stored != naive
         && let Some((encode, decode)) = times(naive)
@@ -182,6 +182,8 @@ pub(crate) struct Caveats {
     pub broken_assumptions: Vec<String>,
     /// The command with which `check` simulates the same scenario.
     pub check_command: String,
+    /// Whether the store also has batches from before this run.
+    pub is_continued: bool,
 }
 
 impl Caveats {
@@ -227,7 +229,7 @@ pub(crate) fn summary(
 ) -> String {
     format!(
         "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
-        describe_result(status, stored),
+        describe_result(status, stored, caveats.is_continued),
         elapsed(status),
         describe_real_time(status),
         describe_position(status, position),
@@ -272,7 +274,7 @@ pub(crate) fn summary_json(
     })
 }
 
-fn describe_result(status: &Status, stored: &SizeSummary) -> String {
+fn describe_result(status: &Status, stored: &SizeSummary, is_continued: bool) -> String {
     if stored.rows == 0 {
         return match status.commit_times {
             Some(_) => "Batches were stored, but could not be read back: see `leasehold sizes`.",
@@ -280,9 +282,14 @@ fn describe_result(status: &Status, stored: &SizeSummary) -> String {
         }
         .to_owned();
     }
+    let scope = if is_continued {
+        "in this run"
+    } else {
+        "in all"
+    };
     format!(
         "{}\nIn the naive format, the batches of this run would have taken {}.",
-        describe_stored(stored),
+        describe_stored(stored, scope),
         bytes(stored.naive_bytes as f64),
     )
 }
@@ -353,11 +360,23 @@ fn describe_outages(status: &Status) -> String {
     }
 }
 
-/// A sentence on the real times of the commits, on a new line. Empty if there was none.
+/// Sentences on the times of the commits, each on a new line. Empty if there was no commit.
 fn describe_commits(status: &Status) -> String {
-    describe_mean_commit(status).map_or(String::new(), |times| {
-        format!("\nThe average commit took {times}.")
-    })
+    let Some((times, medians)) = status.commit_times.zip(describe_median_commit(status)) else {
+        return String::new();
+    };
+    let mut text = format!("\nThe median commit took {medians}.");
+    if let Some((encode, store)) = times.encode_us.p99.zip(times.store_us.p99) {
+        text += &format!(
+            "\nThe 99th percentiles were {} and {}.",
+            rounded_micros(encode),
+            rounded_micros(store)
+        );
+    }
+    if times.has_simulated_delays {
+        text += "\nThe time to store includes simulated delays.";
+    }
+    text
 }
 
 /// A warning if Ignite would have read wrong holders. Otherwise empty.
@@ -381,7 +400,8 @@ fn describe_formats(sample: &FormatSample) -> String {
         .right("encode", |row| or_dash(row.encode_us.map(rounded_micros)))
         .right("decode", |row| or_dash(row.decode_us.map(rounded_micros)))
         .text();
-    text += "These times are of the codecs alone, and the best of up to 5 rounds.\n";
+    text += TIMES_NOTE;
+    text.push('\n');
     for row in &sample.formats {
         if let Some(note) = &row.note {
             text += &wrapped_text(&format!("{}: {note}", row.format));
@@ -393,7 +413,7 @@ fn describe_formats(sample: &FormatSample) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::status::{CommitTimes, UnservedPeriod};
+    use leasehold_daemon::status::{CommitTimes, Percentiles, UnservedPeriod};
     use leasehold_format::codec::Format;
 
     use super::*;
@@ -426,7 +446,6 @@ mod tests {
             bytes: Some(177_920_194),
             encode_us: Some(34_567.8),
             decode_us: Some(34_567.8),
-            rounds: 5,
             note: Some("a reason ".repeat(12)),
         };
         let sample = FormatSample {
@@ -444,9 +463,16 @@ mod tests {
             format_sample: Some(sample),
             commit_times: Some(CommitTimes {
                 commits: 1_036_800,
-                encode_us: 123.4,
-                store_us: 4_567.8,
+                encode_us: Percentiles {
+                    median: 123.4,
+                    p99: Some(456.7),
+                },
+                store_us: Percentiles {
+                    median: 4_567.8,
+                    p99: Some(1_900_000.0),
+                },
                 is_sync_deferred: true,
+                has_simulated_delays: true,
             }),
             ..Status::default()
         };
@@ -461,6 +487,7 @@ mod tests {
             unstored_outages: 1_000_000,
             broken_assumptions: vec!["an assumption ".repeat(9)],
             check_command: "leasehold check steady".to_owned(),
+            is_continued: true,
         };
         for text in [
             detail_lines(&status, None, Position::default(), 12),
@@ -468,13 +495,15 @@ mod tests {
         ] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
-            assert!(text.contains(commit) && text.contains("best of"), "{text}");
+            assert!(text.contains(commit) && text.contains("35 ms"), "{text}");
             let first = text.lines().next().unwrap();
             assert!(
                 text.contains("100.00 MB") && first.contains("1,780,000× smaller"),
                 "{text}"
             );
         }
+        let tail = "percentiles were 457 µs and 1.9 s.\nThe time to store includes simulated";
+        assert!(describe_commits(&status).contains(tail));
     }
 
     #[test]

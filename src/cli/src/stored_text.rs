@@ -5,8 +5,12 @@ use leasehold_metadata::records::sizes::SizeSummary;
 
 use crate::output::{against_naive, bytes, counted, wrapped_text};
 
+/// Stands below a table with the times of the formats.
+pub(crate) const TIMES_NOTE: &str = "The times are medians of the codecs alone, without a store.";
+
 /// The number and the formats of the batches with their saving, and a line with the stored bytes.
-pub(crate) fn describe_stored(summary: &SizeSummary) -> String {
+/// `scope` says what these bytes are the total of, for example `in all`.
+pub(crate) fn describe_stored(summary: &SizeSummary, scope: &str) -> String {
     let headline = format!(
         "{} stored as {}: {}",
         counted(summary.rows, "batch"),
@@ -14,7 +18,7 @@ pub(crate) fn describe_stored(summary: &SizeSummary) -> String {
         against_naive(summary.stored_bytes, summary.naive_bytes),
     );
     format!(
-        "{}\n{} in all, including {} for keys and bookkeeping",
+        "{}\n{} {scope}, including {} for keys and bookkeeping",
         wrapped_text(&headline),
         bytes(summary.stored_bytes as f64),
         bytes(summary.bookkeeping_bytes as f64),

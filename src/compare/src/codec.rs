@@ -15,11 +15,18 @@ use leasehold_format::model::row::Row;
 use thiserror::Error;
 
 use crate::rounds::Rounds;
-use crate::timing::{Measurement, OnProgress, Timing, measure_in_order, task};
+use crate::timing::{Budget, Measurement, OnProgress, Timing, measure_in_order, task};
 
 /// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that
 /// a 99th percentile needs.
 const MEASURING_TIME: Duration = Duration::from_secs(3);
+
+/// The budget of a measurement in a running cluster. Only small batches get more than the minimum
+/// number of rounds.
+const SAMPLE_BUDGET: Budget = Budget {
+    time: Duration::from_millis(3),
+    heap_bytes: 128 << 20,
+};
 
 type Encoder<'a> = Box<dyn FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a>;
 type Decoder<'a> = Box<dyn FnMut(&[u8]) -> Result<LeaseBatch, Box<dyn Error>> + 'a>;
@@ -209,6 +216,21 @@ impl CodecTimes {
         codecs: Vec<Codec<'_>>,
         on_progress: OnProgress<'_>,
     ) -> Self {
+        Self::measure_within(batch, codecs, Budget::of(MEASURING_TIME), on_progress)
+    }
+
+    /// Measures as [`measure`](Self::measure) does, but with few rounds, for a process that has
+    /// other work.
+    pub fn sample(batch: &LeaseBatch, codecs: Vec<Codec<'_>>) -> Self {
+        Self::measure_within(batch, codecs, SAMPLE_BUDGET, &mut |_| {})
+    }
+
+    fn measure_within(
+        batch: &LeaseBatch,
+        codecs: Vec<Codec<'_>>,
+        budget: Budget,
+        on_progress: OnProgress<'_>,
+    ) -> Self {
         let mut checked = Vec::new();
         for mut codec in codecs {
             checked.push(CheckedCodec {
@@ -239,7 +261,7 @@ impl CodecTimes {
             }));
         }
 
-        let (mut next_time, rounds) = measure_in_order(tasks, largest, MEASURING_TIME, on_progress);
+        let (mut next_time, rounds) = measure_in_order(tasks, largest, budget, on_progress);
         let copy = next_time();
         let mut results = Vec::new();
         for entry in checked {

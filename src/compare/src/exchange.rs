@@ -22,7 +22,7 @@ use rand_distr::{Zipf, ZipfError};
 use thiserror::Error;
 
 use crate::rounds::Rounds;
-use crate::timing::{Measurement, OnProgress, measure_in_order, task};
+use crate::timing::{Budget, Measurement, OnProgress, measure_in_order, task};
 
 /// For the leases, and again for the requests.
 const MAX_MEASURING_TIME: Duration = Duration::from_millis(1_500);
@@ -224,7 +224,8 @@ fn compare(
         .map(|(_, _, wire_bytes)| *wire_bytes)
         .max()
         .unwrap_or(0);
-    let (mut next, rounds) = measure_in_order(tasks, largest, MAX_MEASURING_TIME, on_progress);
+    let (mut next, rounds) =
+        measure_in_order(tasks, largest, Budget::of(MAX_MEASURING_TIME), on_progress);
     let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
         encoding,
         raw_bytes,

@@ -3,11 +3,11 @@
 //!
 //! The measurements of the command `leasehold compare` and of the module `leasehold::compare`.
 //!
-//! Begin at [`timing`], the method behind all times, which the benchmarks use too. [`rounds`]
-//! decides whether the machine was too busy for a measurement. [`codec`] checks and measures pairs
-//! of an encoder and a decoder, and [`formats`] has leasehold's own pairs. [`renewals`],
-//! [`exchange`] and [`sketches`] measure other things than whole batches. [`steps`] and [`gaps`]
-//! give only sizes.
+//! Begin at [`timing`], the method behind all times, which the benchmarks and the samples of a
+//! running cluster use too. [`rounds`] decides whether the machine was too busy for a measurement.
+//! [`codec`] checks and measures pairs of an encoder and a decoder, and [`formats`] has leasehold's
+//! own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches.
+//! [`steps`] and [`gaps`] give only sizes.
 //!
 //! A [`subject`] is the batch to measure, which can come from [`csv_leases`] or a [`generator`].
 //! The results are printed as a [`table`] within an [`overview`]. [`report`] is the entry point of

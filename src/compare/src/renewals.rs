@@ -9,7 +9,7 @@ use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
 use thiserror::Error;
 
 use crate::rounds::Rounds;
-use crate::timing::{OnProgress, Timing, measure_in_order, task};
+use crate::timing::{Budget, OnProgress, Timing, measure_in_order, task};
 
 /// For one series of renewals.
 const MAX_SERIES_TIME: Duration = Duration::from_millis(500);
@@ -76,7 +76,7 @@ impl DeltaSeries {
                     task(|| delta_log.apply(frame)),
                 ];
                 let (mut next, rounds) =
-                    measure_in_order(tasks, frame.len(), MAX_SERIES_TIME, on_progress);
+                    measure_in_order(tasks, frame.len(), Budget::of(MAX_SERIES_TIME), on_progress);
                 (next(), next(), rounds)
             }
             None => Default::default(),

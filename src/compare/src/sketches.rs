@@ -7,7 +7,7 @@ use leasehold_sketch::encoding::{Encoding, SketchError};
 use thiserror::Error;
 
 use crate::rounds::Rounds;
-use crate::timing::{Measurement, OnProgress, measure_in_order, task};
+use crate::timing::{Budget, Measurement, OnProgress, measure_in_order, task};
 
 /// For both encodings of one sample.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(700);
@@ -51,7 +51,8 @@ pub fn compare(
         tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
     }
     let json_bytes = transfers[0].write();
-    let (mut next, rounds) = measure_in_order(tasks, json_bytes, MAX_SAMPLE_TIME, on_progress);
+    let (mut next, rounds) =
+        measure_in_order(tasks, json_bytes, Budget::of(MAX_SAMPLE_TIME), on_progress);
     Ok(transfers.map(|transfer| {
         let bytes = transfer.write();
         Entry {

@@ -21,6 +21,28 @@ const MAX_ROUNDS: u32 = 301;
 /// A shorter task is repeated within its round, so that reading the clock adds little to its time.
 const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 
+const HEAP_BLOCK_BYTES: usize = 8 << 20;
+const MAX_HEAP_BYTES: usize = 2 << 30;
+
+/// What a measurement may use.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    /// The time for all rounds. The minimum number of rounds can exceed it.
+    pub time: Duration,
+    /// The address space in which buffers are reused; see [`retain_freed_memory`].
+    pub heap_bytes: usize,
+}
+
+impl Budget {
+    /// The budget of a process that does nothing but measure.
+    pub(crate) const fn of(time: Duration) -> Self {
+        Self {
+            time,
+            heap_bytes: MAX_HEAP_BYTES,
+        }
+    }
+}
+
 /// The time of one run of a task, over all rounds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Timing {
@@ -71,7 +93,7 @@ pub fn measure(
     budget: Duration,
     mut on_progress: impl FnMut(f64),
 ) -> Vec<Timing> {
-    let (timings, _) = measure_rounds(tasks, 0, budget, &mut on_progress);
+    let (timings, _) = measure_rounds(tasks, 0, Budget::of(budget), &mut on_progress);
     timings
 }
 
@@ -79,10 +101,10 @@ pub fn measure(
 fn measure_rounds(
     mut tasks: Vec<Task<'_>>,
     largest_buffer_bytes: usize,
-    budget: Duration,
+    budget: Budget,
     on_progress: OnProgress<'_>,
 ) -> (Vec<Timing>, Rounds) {
-    let _heap_top = retain_freed_memory();
+    let _heap_top = extend_heap(budget.heap_bytes);
     let mut samples = vec![Vec::new(); tasks.len()];
     let mut order: Vec<_> = tasks
         .iter_mut()
@@ -112,7 +134,7 @@ fn measure_rounds(
             page_faults: faults_after.and_then(|count| count.checked_sub(faults_before?)),
         });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
-        let spent = begin.elapsed().div_duration_f64(budget);
+        let spent = begin.elapsed().div_duration_f64(budget.time);
         let done = spent.min(share_of(MIN_ROUNDS)).max(share_of(MAX_ROUNDS));
         on_progress(done.min(1.0));
         if done >= 1.0 {
@@ -136,7 +158,7 @@ pub type OnProgress<'a> = &'a mut dyn FnMut(f64);
 pub(crate) fn measure_in_order(
     tasks: Vec<Task<'_>>,
     largest_buffer_bytes: usize,
-    budget: Duration,
+    budget: Budget,
     on_progress: OnProgress<'_>,
 ) -> (impl FnMut() -> Timing + use<>, Rounds) {
     let (timings, rounds) = measure_rounds(tasks, largest_buffer_bytes, budget, on_progress);
@@ -168,15 +190,22 @@ fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
 /// longer than most encoders. It can't return free memory below a block that is in use. So this
 /// function extends the heap by 2 GiB of untouched address space, and keeps only the last block.
 pub fn retain_freed_memory() -> Option<Vec<u8>> {
-    const BLOCK_BYTES: usize = 8 << 20;
+    extend_heap(MAX_HEAP_BYTES)
+}
+
+/// Does the work of [`retain_freed_memory`], with this much address space.
+fn extend_heap(heap_bytes: usize) -> Option<Vec<u8>> {
     let allocate = |bytes| {
         let mut block = Vec::new();
         block.try_reserve_exact(bytes).ok()?;
         Some(black_box(block))
     };
     // After a block is freed, glibc takes all smaller ones from the heap: see mallopt(3).
-    drop(allocate(2 * BLOCK_BYTES));
-    let mut blocks: Vec<_> = (0..256).map_while(|_| allocate(BLOCK_BYTES)).collect();
+    drop(allocate(2 * HEAP_BLOCK_BYTES));
+    let count = heap_bytes / HEAP_BLOCK_BYTES;
+    let mut blocks: Vec<_> = (0..count)
+        .map_while(|_| allocate(HEAP_BLOCK_BYTES))
+        .collect();
     blocks.pop()
 }
 

@@ -405,8 +405,17 @@ impl EventLoop {
         }
     }
 
-    fn on_call_completed(&mut self, completed: CompletedCall) -> Result<(), DaemonError> {
+    fn on_call_completed(&mut self, mut completed: CompletedCall) -> Result<(), DaemonError> {
         self.store.finish_call(completed.call)?;
+        let latency = self.machine.draw_store_latency();
+        if let Some(write) = &mut completed.write {
+            let mut delay = self.machine.injected_store_delay();
+            // The usual latency of the simulated store only stands for the time of the real one.
+            if self.machine.has_slow_store() {
+                delay += latency;
+            }
+            write.add_simulated_delay(delay);
+        }
         self.view.on_call_completed(&completed);
         let CompletedCall {
             call,
@@ -418,11 +427,8 @@ impl EventLoop {
         let duration = match self.speed {
             // Cluster time has advanced during the call.
             _ if self.store.has_threads() => self.loop_time() - self.machine.now(),
-            Speed::Times(_) => self
-                .machine
-                .draw_store_latency()
-                .max(store_time.floor_micros()),
-            Speed::Max => self.machine.draw_store_latency(),
+            Speed::Times(_) => latency.max(store_time.floor_micros()),
+            Speed::Max => latency,
         };
         let completed_at = self.machine.complete_store_call(duration, call, reply);
         if let Some(write) = write {

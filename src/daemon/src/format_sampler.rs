@@ -4,16 +4,19 @@
 //! change a trace. `SampleRecorder` puts the times of some samples into the size records, where
 //! they outlast the process.
 
-use std::hint::black_box;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use leasehold_compare::codec::CodecTimes;
+use leasehold_compare::formats::FormatVariant;
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_metadata::records::sizes::median_time;
 
 use crate::clock::Speed;
 use crate::status::{FormatMeasurement, FormatSample};
@@ -37,12 +40,9 @@ const PAUSE_FACTOR: u32 = 100;
 /// Real time between two looks for a new batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A time is the minimum of this many rounds. The first ones are slowed by cold caches and page
-/// faults.
-const MAX_ROUNDS: u32 = 5;
-
-/// No further round of a format starts after this time.
-const MAX_ROUNDS_TIME: Duration = Duration::from_millis(100);
+/// The times of a sample are the medians of this many measurements, so that a single slow one is
+/// never shown or stored.
+pub(crate) const MEASUREMENTS_PER_SAMPLE: usize = 3;
 
 /// If a sample has taken longer, the end of the process does not wait for another one.
 const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
@@ -79,6 +79,7 @@ impl FormatSampler {
 
 fn run(view: &View, finished: &Receiver<()>) {
     let is_full_speed = view.status().speed == Speed::Max.to_string();
+    let mut recent = RecentMeasurements::default();
     let mut sampled_revision = None;
     let mut sample_time = Duration::ZERO;
     let mut pause = POLL_INTERVAL;
@@ -92,7 +93,7 @@ fn run(view: &View, finished: &Receiver<()>) {
         let newest = view.leases();
         if let Some(update) = newest.filter(|update| Some(update.revision) != sampled_revision) {
             let start = now();
-            view.set_format_sample(sample(&update));
+            view.set_format_sample(sample(&update, &mut recent));
             sampled_revision = Some(update.revision);
             sample_time = start.elapsed();
             pause = pause_after(sample_time);
@@ -106,93 +107,103 @@ fn run(view: &View, finished: &Receiver<()>) {
     }
 }
 
-fn pause_after(sample_time: Duration) -> Duration {
+/// The real time until the next measurement.
+pub(crate) fn pause_after(sample_time: Duration) -> Duration {
     sample_time
         .saturating_mul(PAUSE_FACTOR)
         .clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
-fn sample(update: &LeaseUpdate) -> FormatSample {
-    // After deltas, the dictionary can have nodes that a whole batch would leave out.
-    let batch = update.batch.clone().normalized();
-    let measurements = Format::COMPARED.map(|format| measure(format, &batch, MAX_ROUNDS));
+fn sample(update: &LeaseUpdate, recent: &mut RecentMeasurements) -> FormatSample {
+    let leases = update.batch.len() as u64;
     FormatSample {
         time: update.time.physical(),
         revision: update.revision,
-        leases: update.batch.len() as u64,
-        formats: measurements,
+        leases,
+        formats: recent.add(leases, measure(&update.batch)),
     }
 }
 
-/// Encodes and decodes a batch in a format, up to `max_rounds` times. A round takes some
-/// milliseconds for 25,000 leases.
-pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> FormatMeasurement {
-    let mut measurement = FormatMeasurement {
-        format: format.name().to_owned(),
-        bytes: None,
-        encode_us: None,
-        decode_us: None,
-        rounds: 0,
-        note: None,
+/// Whether the times of a batch with `sampled` leases can stand for a batch with `leases`. They may
+/// differ by a tenth.
+pub(crate) const fn is_similar(sampled: u64, leases: u64) -> bool {
+    sampled.abs_diff(leases) <= leases / 10
+}
+
+/// The latest measurements of batches with a similar size, oldest first.
+#[derive(Default)]
+pub(crate) struct RecentMeasurements(VecDeque<BatchMeasurement>);
+
+struct BatchMeasurement {
+    leases: u64,
+    formats: [FormatMeasurement; 3],
+}
+
+impl RecentMeasurements {
+    /// Adds the measurement of a batch, and returns it with the median times of the recent ones.
+    pub(crate) fn add(
+        &mut self,
+        leases: u64,
+        mut formats: [FormatMeasurement; 3],
+    ) -> [FormatMeasurement; 3] {
+        self.0.retain(|earlier| is_similar(earlier.leases, leases));
+        if self.0.len() == MEASUREMENTS_PER_SAMPLE {
+            self.0.pop_front();
+        }
+        self.0.push_back(BatchMeasurement {
+            leases,
+            formats: formats.clone(),
+        });
+        for (index, format) in formats.iter_mut().enumerate() {
+            if format.encode_us.is_some() {
+                let recent = self.0.iter().filter_map(|batch| batch.formats.get(index));
+                format.encode_us =
+                    median_time(recent.clone().filter_map(|recent| recent.encode_us));
+                format.decode_us = median_time(recent.filter_map(|recent| recent.decode_us));
+            }
+        }
+        formats
+    }
+}
+
+/// Measures a batch in the three formats, with the method of `leasehold compare`. That takes some
+/// tens of milliseconds for 25,000 leases.
+pub(crate) fn measure(batch: &LeaseBatch) -> [FormatMeasurement; 3] {
+    // After deltas, the dictionary can have nodes that a whole batch would leave out.
+    let batch = batch.clone().normalized();
+    let naive_bytes = codec::naive_size(&batch);
+    let naive_note = if batch.first_zone().is_some() {
+        Some(
+            "it can't store distribution zones, so it has no times, and its size counts them as tables",
+        )
+    } else if naive_bytes > MAX_NAIVE_BYTES {
+        Some("above 64 MiB it is not encoded, to save memory")
+    } else {
+        None
     };
-    if format == Format::Naive {
-        let size = codec::naive_size(batch);
-        measurement.bytes = Some(size as u64);
-        if batch.first_zone().is_some() {
-            measurement.note = Some(
-                "it can't store distribution zones, so it has no times, and its size counts them as tables"
-                    .to_owned(),
-            );
-        } else if size > MAX_NAIVE_BYTES {
-            measurement.note = Some("above 64 MiB it is not encoded, to save memory".to_owned());
+    let codecs = Format::COMPARED
+        .into_iter()
+        .filter(|format| *format != Format::Naive || naive_note.is_none())
+        .map(|format| FormatVariant::plain(format).codec(&batch));
+    let times = CodecTimes::sample(&batch, codecs.collect());
+    Format::COMPARED.map(|format| {
+        let mut measurement = FormatMeasurement {
+            format: format.name().to_owned(),
+            bytes: (format == Format::Naive).then_some(naive_bytes as u64),
+            encode_us: None,
+            decode_us: None,
+            note: None,
+        };
+        match times.result_of(format.name()) {
+            Some(Ok(measured)) => {
+                measurement.bytes = Some(measured.bytes as u64);
+                measurement.encode_us = Some(measured.encode.median * 1e6);
+                measurement.decode_us = Some(measured.decode.median * 1e6);
+            }
+            Some(Err(error)) => measurement.note = Some(format!("it {error}")),
+            None => measurement.note = naive_note.map(str::to_owned),
         }
-    }
-    if measurement.note.is_some() {
-        return measurement;
-    }
-    match run_rounds(format.variant_for(batch), batch, max_rounds) {
-        Ok((round, rounds)) => {
-            measurement.rounds = rounds;
-            measurement.bytes = Some(round.bytes as u64);
-            measurement.encode_us = Some(round.encode.as_secs_f64() * 1e6);
-            measurement.decode_us = Some(round.decode.as_secs_f64() * 1e6);
-        }
-        Err(error) => measurement.note = Some(error),
-    }
-    measurement
-}
-
-/// The result of encoding a batch and decoding it again.
-struct Round {
-    bytes: usize,
-    encode: Duration,
-    decode: Duration,
-}
-
-/// Returns the shortest times of some rounds and the number of these rounds, or why the format
-/// can't store the batch.
-fn run_rounds(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Result<(Round, u32), String> {
-    let start = now();
-    let mut fastest = run_round(format, batch)?;
-    let mut rounds = 1;
-    while rounds < max_rounds && start.elapsed() <= MAX_ROUNDS_TIME {
-        rounds += 1;
-        let round = run_round(format, batch)?;
-        fastest.encode = fastest.encode.min(round.encode);
-        fastest.decode = fastest.decode.min(round.decode);
-    }
-    Ok((fastest, rounds))
-}
-
-fn run_round(format: Format, batch: &LeaseBatch) -> Result<Round, String> {
-    let start = now();
-    let bytes = codec::encode(format, batch).map_err(|error| error.to_string())?;
-    let encoded_at = now();
-    black_box(codec::decode_as(format, &bytes)).map_err(|error| error.to_string())?;
-    Ok(Round {
-        bytes: bytes.len(),
-        encode: encoded_at - start,
-        decode: encoded_at.elapsed(),
+        measurement
     })
 }
 
@@ -206,7 +217,7 @@ mod tests {
     #[test]
     fn measured_sizes_are_those_of_the_formats() {
         let batch = Workload::Reference.generate();
-        let measurements = Format::COMPARED.map(|format| measure(format, &batch, MAX_ROUNDS));
+        let measurements = measure(&batch);
         let sizes = measurements.each_ref().map(|format| format.bytes);
         assert_eq!(sizes, [4_712_658, 126_503, 49_663].map(Some));
         for measurement in measurements {
@@ -222,11 +233,32 @@ mod tests {
             (zones, "zones"),
             (Workload::Steady.with_tables(16_000), "memory"),
         ] {
-            let naive = measure(Format::Naive, &batch, MAX_ROUNDS);
+            let [naive, ..] = measure(&batch);
             assert_eq!(naive.bytes, Some(codec::naive_size(&batch) as u64));
             assert_eq!((naive.encode_us, naive.decode_us), (None, None));
             assert!(naive.note.unwrap().contains(reason));
         }
+    }
+
+    #[test]
+    fn sample_leaves_out_a_slow_measurement_but_follows_a_lasting_change() {
+        let mut recent = RecentMeasurements::default();
+        let mut sample = |(leases, micros)| {
+            let formats = Format::COMPARED.map(|format| FormatMeasurement {
+                format: format.name().to_owned(),
+                bytes: None,
+                encode_us: Some(micros),
+                decode_us: Some(micros),
+                note: None,
+            });
+            let [.., columnar] = recent.add(leases, formats);
+            assert_eq!(columnar.encode_us, columnar.decode_us);
+            columnar.encode_us.unwrap()
+        };
+        let measured = [1.0, 90.0, 1.0, 1.0, 90.0, 1.0, 1.0, 2.0, 2.0];
+        let shown = measured.map(|micros| sample((100, micros)));
+        assert_eq!(shown, [1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 2.0]);
+        assert_eq!(sample((200, 4.0)), 4.0);
     }
 
     #[test]

@@ -23,6 +23,7 @@
 
 pub mod clock;
 pub mod commands;
+mod commit_times;
 pub mod driver;
 pub mod environment;
 mod error;

@@ -1,7 +1,5 @@
 //! [`Status`] and its parts: the present state of the daemon, its drivers and its nodes.
 
-use std::time::Duration;
-
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
 use leasehold_format::model::time::ClusterTime;
@@ -114,9 +112,10 @@ pub struct Status {
     /// Time to check and decode the latest batch and to compare it with the previous one,
     /// microseconds.
     pub decode_us: u64,
-    /// Time that the store took to write the latest batch, microseconds.
+    /// Time that the store took to write the latest batch, microseconds. It includes a simulated
+    /// delay.
     pub store_us: u64,
-    /// The real times of the batches that this process has committed. Null before the first one.
+    /// The times of the batches that this process has committed. Null before the first one.
     pub commit_times: Option<CommitTimes>,
     /// Margin of the latest renewal, milliseconds. This is the time that was left on the leases
     /// when the renewal was stored, minus the maximum clock skew. The model `ignite-3` also
@@ -153,27 +152,30 @@ impl Status {
     }
 }
 
-/// The mean real times of the batches that a process has committed, as whole batches or as deltas.
+/// The times of the batches that a process has committed, as whole batches or as deltas.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CommitTimes {
     /// Number of commits.
     pub commits: u64,
-    /// Mean time to encode a record and its checksum, microseconds.
-    pub encode_us: f64,
-    /// Mean time that the store took to write it, microseconds.
-    pub store_us: f64,
+    /// Time to encode a record and its checksum, microseconds.
+    pub encode_us: Percentiles,
+    /// Time that the store took to write it, microseconds.
+    pub store_us: Percentiles,
     /// Whether `store_us` leaves out the sync to the disk, as it does on sled at full speed.
     pub is_sync_deferred: bool,
+    /// Whether a simulation has slowed the store for some commits. `store_us` includes these
+    /// delays.
+    pub has_simulated_delays: bool,
 }
 
-impl CommitTimes {
-    /// Adds the times of a commit to the means.
-    pub(crate) fn add(&mut self, encode_time: Duration, store_time: Duration) {
-        self.commits += 1;
-        let commits = self.commits as f64;
-        self.encode_us += (encode_time.as_secs_f64() * 1e6 - self.encode_us) / commits;
-        self.store_us += (store_time.as_secs_f64() * 1e6 - self.store_us) / commits;
-    }
+/// The median and the 99th percentile of some times.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Percentiles {
+    /// The median.
+    pub median: f64,
+    /// The 99th percentile. Null if there are fewer than 100 times.
+    pub p99: Option<f64>,
 }
 
 /// The leases of one batch, encoded whole and decoded again in each of three formats.
@@ -197,12 +199,10 @@ pub struct FormatMeasurement {
     pub format: String,
     /// Size without the header of a stored record, bytes.
     pub bytes: Option<u64>,
-    /// Shortest time to encode the batch, microseconds.
+    /// Median time to encode the batch, microseconds.
     pub encode_us: Option<f64>,
-    /// Shortest time to decode it, microseconds.
+    /// Median time to decode it, microseconds.
     pub decode_us: Option<f64>,
-    /// Number of rounds in which the times were measured, at most 5.
-    pub rounds: u32,
     /// Why the times, and perhaps the size, are null.
     pub note: Option<String>,
 }
@@ -352,18 +352,6 @@ impl KeptLeases {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn commit_times_are_means() {
-        let mut times = CommitTimes::default();
-        for millis in [1, 2, 6] {
-            let time = Duration::from_millis(millis);
-            times.add(time, 2 * time);
-        }
-        assert_eq!(times.commits, 3);
-        assert_eq!(times.encode_us.round(), 3_000.0);
-        assert_eq!(times.store_us.round(), 6_000.0);
-    }
 
     #[test]
     fn states_have_the_names_that_the_api_describes() {

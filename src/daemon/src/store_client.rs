@@ -176,6 +176,8 @@ pub struct WriteStats {
     pub encode_time: Duration,
     /// How long the store took; zero if another process wrote the batch.
     pub store_time: Duration,
+    /// Whether `store_time` includes a delay of a simulated store.
+    pub(crate) has_simulated_delay: bool,
     /// When the reply arrived. `None` if another process wrote the
     /// batch, or the reply was lost.
     pub(crate) stored_at: Option<ReplyTime>,
@@ -189,6 +191,12 @@ pub(crate) struct ReplyTime {
 }
 
 impl WriteStats {
+    /// Adds the cluster time by which a simulation has delayed the write.
+    pub(crate) fn add_simulated_delay(&mut self, delay: Duration) {
+        self.store_time += delay;
+        self.has_simulated_delay = !delay.is_zero();
+    }
+
     /// Whether the batch was stored.
     pub(crate) fn is_stored(&self) -> bool {
         self.row.revision > 0
@@ -458,6 +466,7 @@ impl StoreClient {
             row,
             encode_time: Duration::ZERO,
             store_time: Duration::ZERO,
+            has_simulated_delay: false,
             stored_at: None,
         };
         Some((write, batch))
@@ -562,6 +571,7 @@ fn execute_call(
             is_renewal: batch.cause.renewal,
             encode_time,
             store_time: Duration::ZERO,
+            has_simulated_delay: false,
             stored_at: None,
         });
     }

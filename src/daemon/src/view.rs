@@ -235,6 +235,22 @@ impl View {
         SizeSummary::from(&*self.sizes.read())
     }
 
+    /// The latest sample of the formats, with the median times of all samples that were stored
+    /// since this process started. A report on the stored sizes calculates its times in the
+    /// same way.
+    pub fn format_summary(&self) -> Option<FormatSample> {
+        let mut sample = self.format_sample()?;
+        let [naive, ..] = &sample.formats;
+        let medians = self.sizes.read().median_times(naive.bytes?);
+        for (format, median) in sample.formats.iter_mut().zip(medians.to_array()) {
+            if format.encode_us.is_some() && median.encode_us.is_some() {
+                format.encode_us = median.encode_us;
+                format.decode_us = median.decode_us;
+            }
+        }
+        Some(sample)
+    }
+
     /// Adds the size record of a stored batch.
     pub(crate) fn add_size_record(&self, row: &SizeRecord) {
         self.sizes.write().append(&row.into());

@@ -26,6 +26,7 @@ use tracing::{Level, debug, enabled, info, warn};
 
 use crate::DaemonError;
 use crate::clock::{ClockStepDetector, Speed};
+use crate::commit_times::CommitHistograms;
 use crate::event::{DaemonEvent, LocalClusterEvent};
 use crate::event_log::log_event;
 use crate::live_event::{BatchStats, LeaseInfo, LiveEvent, Renewal};
@@ -82,6 +83,7 @@ pub(crate) struct ViewUpdater {
     redirected: GroupSet,
     /// Latest id and number of starts of each node.
     starts: BTreeMap<NodeName, (NodeId, u64)>,
+    commits: CommitHistograms,
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
@@ -128,6 +130,7 @@ impl ViewUpdater {
             outages: OutageLog::new(view.clone(), cluster.is_simulated())?,
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
+            commits: CommitHistograms::new(),
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
             synced_at: now(),
@@ -236,12 +239,11 @@ impl ViewUpdater {
             let metrics = self.view.metrics();
             observe(&metrics.encode_time, write.encode_time);
             observe(&metrics.store_time, write.store_time);
-            let is_sync_deferred = self.view.store().defers_sync();
-            self.view.update_status(|status| {
-                let times = status.commit_times.get_or_insert_default();
-                times.add(write.encode_time, write.store_time);
-                times.is_sync_deferred = is_sync_deferred;
-            });
+            self.commits.add(
+                write.encode_time,
+                write.store_time,
+                write.has_simulated_delay,
+            );
         }
     }
 
@@ -682,6 +684,7 @@ impl ViewUpdater {
         status.writes_unconfirmed = ["conflict", "unknown", "failed"].map(writes).iter().sum();
         status.snapshot_bytes = metrics.snapshot_bytes.get();
         status.delta_bytes = metrics.delta_bytes.get();
+        status.commit_times = self.commits.times(self.view.store().defers_sync());
 
         let mut held = None;
         if let Some(update) = leases {

@@ -309,10 +309,10 @@ fn register_format_times(view: &View, registry: &mut Registry) {
             .filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
         gauges("format", times)
     };
-    let help = "Shortest time to encode a recent batch whole, by format";
+    let help = "Median time to encode a recent batch whole, by format";
     let times = seconds(|format| format.encode_us);
     registry.register_with_unit("batch_encode", help, Unit::Seconds, times);
-    let help = "Shortest time to decode a recent batch whole, by format";
+    let help = "Median time to decode a recent batch whole, by format";
     let times = seconds(|format| format.decode_us);
     registry.register_with_unit("batch_decode", help, Unit::Seconds, times);
 }

@@ -143,7 +143,7 @@ proptest! {
         for rows in rows.chunks(part) {
             sums.append(&SizeSums::decode(&SizeSums::of(rows).encode()).unwrap());
         }
-        prop_assert_eq!(sums, SizeSums::of(&rows));
+        prop_assert_eq!(&sums, &SizeSums::of(&rows));
 
         let summary = SizeSummary::from(&sums);
         let stored: u64 = rows.iter().map(|row| row.stored_bytes).sum();
@@ -233,7 +233,7 @@ fn stored_row_has_known_bytes() {
     written.add_bookkeeping(88);
     assert_eq!(
         hex::encode(written.encode()),
-        "038384c9010403ad02c994025901330f000000000100000f000000000100000f000000000100001df602b8"
+        "048384c9010403ad02c994025901330f000000000100000f000000000100000f0000000001000003c2cc8a"
     );
     written.revision = 1;
     assert_eq!(single_rows(&store_of([written.clone()])), [written.clone()]);
@@ -241,6 +241,32 @@ fn stored_row_has_known_bytes() {
     assert_eq!(written.bookkeeping_bytes, 11 + 22 + 10 + 43 + 12 + 88);
     assert_eq!(written.stored_bytes, 300 + written.bookkeeping_bytes);
     assert!(!written.formats.compact.is_estimate && written.formats.columnar.is_estimate);
+}
+
+#[test]
+fn slow_sample_changes_no_time_before_or_after_it_is_merged() {
+    let times = [900.0, 3.0, 2.0, 4.0, 3.0].into_iter().zip(0..);
+    let store = store_of(times.map(|(micros, index)| {
+        let time = START + 4 * MINUTE * index;
+        let mut row = row(time, WriteCause::default(), RecordKind::Full, 200, 300);
+        let figures = FormatFigures {
+            encode_us: Some(micros),
+            decode_us: Some(micros),
+            ..FormatFigures::default()
+        };
+        row.set_formats([figures; 3].into());
+        row
+    }));
+    let before = report(&store, MERGED_BUCKET);
+    assert_eq!(before.summary.formats.naive.encode_us, Some(3.0));
+    assert_eq!(before.buckets[0].formats.compact.decode_us, Some(3.0));
+    merge(&store, START + HOUR);
+    let after = report(&store, MERGED_BUCKET);
+    assert_eq!(after.merged.unwrap().batches, 5);
+    assert_eq!(
+        (after.summary, after.buckets),
+        (before.summary, before.buckets)
+    );
 }
 
 #[test]
@@ -436,7 +462,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     put(
         &store,
         &size_key(ts(START + 15 * MINUTE)),
-        with_checksum(&[3, 0, 9]),
+        with_checksum(&[4, 0, 9]),
     );
     store.compact(store.revision().unwrap()).unwrap();
 

@@ -63,9 +63,9 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// was stopped, and the batches up to the first renewal after each start. It is no forecast: for
 /// that, use `leasehold plan`.
 ///
-/// The times don't include the store. They are means of samples, and each sample is the best of up
-/// to five rounds. By default, a run takes one each minute. Above --speed 25, it takes at least one
-/// in each simulated hour.
+/// The times don't include the store. They are medians of samples, which are measured as in
+/// `leasehold compare`. By default, a run stores a sample each minute. Above --speed 25, it stores
+/// at least one in each simulated hour.
 ///
 /// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To
 /// keep them longer, set retain-sizes in the cluster's --config file.

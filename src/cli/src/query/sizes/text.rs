@@ -16,7 +16,7 @@ use crate::output::{
     Table, bytes, count, counted, decimal, renewals_among_them, rounded_micros, short_duration,
     table, utc, utc_seconds, wrapped_text,
 };
-use crate::stored_text::describe_stored;
+use crate::stored_text::{TIMES_NOTE, describe_stored};
 
 const LINE_WIDTH: usize = 80;
 
@@ -207,7 +207,7 @@ pub(super) fn write_result(
     });
     let has_times = summary.formats.has_times();
     let range = format!("in {}", period(summary));
-    writeln!(out, "{}\n", describe_stored(summary))?;
+    writeln!(out, "{}\n", describe_stored(summary, "in all"))?;
     Table::of(&rows)
         .left("", |row| row.name.to_owned())
         .right("latest batch", |row| row.latest.clone())
@@ -237,10 +237,7 @@ fn write_method(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
         )?;
     }
     if summary.formats.has_times() {
-        writeln!(
-            out,
-            "Times are of the codecs alone: means of samples, each the best of a few rounds."
-        )?;
+        writeln!(out, "{TIMES_NOTE}")?;
     }
     Ok(())
 }

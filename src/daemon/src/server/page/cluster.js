@@ -13,7 +13,7 @@ import { notify } from './redraw.js';
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
  *   served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
  *   format_sample: import('./formats.js').FormatSample | null,
- *   commit_times: { encode_us: number, store_us: number, is_sync_deferred: boolean } | null,
+ *   commit_times: import('./formats.js').CommitTimes | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status
  */

@@ -13,6 +13,8 @@ import { onChange } from './redraw.js';
 /**
  * @typedef {import('./history.js').Figures} Figures
  * @typedef {{ time: number, formats: (Figures & { format: string, note: string | null })[] }} FormatSample
+ * @typedef {{ median: number, p99: number | null }} Percentiles
+ * @typedef {{ encode_us: Percentiles, store_us: Percentiles, is_sync_deferred: boolean, has_simulated_delays: boolean }} CommitTimes
  * @typedef {Record<string, Figures | undefined>} Batch the figures of one batch, by the names of `LINES`
  * @typedef {{ time: number, batch: Batch }} Point
  * @typedef {'bytes' | 'encode_us' | 'decode_us'} Field
@@ -169,21 +171,25 @@ function updateTable() {
   }
   const leases = buckets().map((bucket) => bucket.leases);
   const most = `${new Set(leases).size > 1 ? 'up to ' : ''}${plural(Math.max(...leases), 'lease')}`;
-  setText(element('formats-now'), leases.length > 0 ? `one batch of ${most}, mean of this range` : '');
+  setText(element('formats-now'), leases.length > 0 ? `one batch of ${most}, typical of this range` : '');
   const notes = cluster.status?.format_sample?.formats.flatMap(({ format, note }) => (note ? [`${format}: ${note}.`] : [])) ?? [];
   if (Object.values(mean).some((figures) => figures?.is_estimate)) notes.unshift('≈ marks a size that is estimated from samples.');
   const whole = summary?.formats[storedLine()]?.bytes;
   if (whole && comparison(whole, summary.naive_bytes) !== comparison(summary.stored_bytes, summary.naive_bytes)) {
     notes.push('The headline also counts keys and bookkeeping.');
   }
-  notes.push('The times are those of the codecs alone: each sample is the best of up to five rounds.', ...describeCommits());
+  notes.push('Sizes are means, and times are medians of the codecs alone.', ...describeCommits());
   setText(element('formats-notes'), notes.join(' '));
 }
 
-/** A sentence on the real time of a commit, or none if this process has not committed a batch. */
+/** Sentences on the times of the commits, or none if this process has not committed a batch. */
 function describeCommits() {
   const times = cluster.status?.commit_times;
   if (!times) return [];
+  const { encode_us: encode, store_us: store } = times;
   const sync = times.is_sync_deferred ? ', without fsync' : '';
-  return [`On average, a real commit takes ${micros(times.encode_us)} to encode and ${micros(times.store_us)} to store${sync}.`];
+  const sentences = [`The median commit takes ${micros(encode.median)} to encode and ${micros(store.median)} to store${sync}.`];
+  if (encode.p99 && store.p99) sentences.push(`The 99th percentiles are ${micros(encode.p99)} and ${micros(store.p99)}.`);
+  if (times.has_simulated_delays) sentences.push('The time to store includes simulated delays.');
+  return sentences;
 }

@@ -3,8 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Times are stored as whole tenths of a microsecond.
-const TIME_UNITS_PER_MICRO: f64 = 10.0;
+use crate::records::sizes::samples::TimeSamples;
 
 /// The sizes and times of one or more batches, if each were encoded whole in each of three formats.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -27,7 +26,7 @@ pub struct FormatFigures {
     /// Whether the size is estimated from samples. It is exact for batches that were stored whole
     /// in this format.
     pub is_estimate: bool,
-    /// Time to encode the average batch, microseconds, without a store. It is the mean of the
+    /// Time to encode the average batch, microseconds, without a store. It is the median of the
     /// samples, scaled to the size of that batch. Absent if there is no sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encode_us: Option<f64>,
@@ -75,20 +74,8 @@ pub(super) fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64
     Some(u64::try_from(scaled).unwrap_or(u64::MAX))
 }
 
-/// A time as it is stored. 0 stands for no time.
-pub(super) fn encode_micros(micros: Option<f64>) -> u32 {
-    micros.map_or(0, |micros| {
-        ((micros * TIME_UNITS_PER_MICRO).round() as u32).max(1)
-    })
-}
-
-/// The inverse of [`encode_micros`].
-pub(super) fn decode_micros(units: u64) -> Option<f64> {
-    (units > 0).then(|| units as f64 / TIME_UNITS_PER_MICRO)
-}
-
 /// The sums of the [`FormatFigures`] of size records, for one format.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct FormatSums {
     /// The sum of the sizes that are known or estimated.
     pub bytes: u64,
@@ -96,13 +83,8 @@ pub(super) struct FormatSums {
     pub unknown_naive_bytes: u64,
     /// Number of estimated sizes.
     pub estimates: u64,
-    /// The size in the naive format of the batches whose rows have times. It is 0 only if there
-    /// are none.
-    pub sampled_naive_bytes: u64,
-    /// The sum of their times to encode, in the unit of [`encode_micros`].
-    pub encode_time: u64,
-    /// The sum of their times to decode, in the same unit.
-    pub decode_time: u64,
+    /// The times of the rows that have any.
+    pub samples: TimeSamples,
 }
 
 impl FormatSums {
@@ -116,13 +98,7 @@ impl FormatSums {
                 naive_bytes
             },
             estimates: figures.is_estimate.into(),
-            sampled_naive_bytes: if figures.encode_us.is_some() {
-                naive_bytes.max(1)
-            } else {
-                0
-            },
-            encode_time: encode_micros(figures.encode_us).into(),
-            decode_time: encode_micros(figures.decode_us).into(),
+            samples: TimeSamples::of(naive_bytes, figures.encode_us, figures.decode_us),
         }
     }
 
@@ -132,11 +108,7 @@ impl FormatSums {
             .unknown_naive_bytes
             .saturating_add(later.unknown_naive_bytes);
         self.estimates = self.estimates.saturating_add(later.estimates);
-        self.sampled_naive_bytes = self
-            .sampled_naive_bytes
-            .saturating_add(later.sampled_naive_bytes);
-        self.encode_time = self.encode_time.saturating_add(later.encode_time);
-        self.decode_time = self.decode_time.saturating_add(later.decode_time);
+        self.samples.append(&later.samples);
     }
 
     /// The figures of a number of `batches` that have `naive_bytes` in the naive format together.
@@ -144,17 +116,12 @@ impl FormatSums {
     pub(super) fn figures(&self, batches: u64, naive_bytes: u64) -> FormatFigures {
         let known_naive_bytes = naive_bytes.saturating_sub(self.unknown_naive_bytes);
         let bytes = scale(self.bytes, naive_bytes, known_naive_bytes);
-        // Samples are more frequent while a cluster grows, so their plain mean would be that of too
-        // small a batch.
-        let mean = |sum: u64| {
-            let time_of_all = scale(sum, naive_bytes, self.sampled_naive_bytes)?;
-            decode_micros(time_of_all.checked_div(batches)?)
-        };
+        let [encode_us, decode_us] = self.samples.medians(naive_bytes / batches.max(1));
         FormatFigures {
             bytes,
             is_estimate: bytes.is_some() && (self.estimates > 0 || self.unknown_naive_bytes > 0),
-            encode_us: mean(self.encode_time),
-            decode_us: mean(self.decode_time),
+            encode_us,
+            decode_us,
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod pack;
 mod read;
 mod report;
 mod row;
+mod samples;
 mod summary;
 mod sums;
 mod unrecorded;
@@ -32,6 +33,7 @@ pub use crate::records::sizes::report::{
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::SizeRecord;
+pub use crate::records::sizes::samples::median_time;
 pub use crate::records::sizes::summary::{RangeEnd, SizeSummary};
 pub use crate::records::sizes::sums::SizeSums;
 pub use crate::records::sizes::unrecorded::UnrecordedBytes;

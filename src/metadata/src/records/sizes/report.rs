@@ -318,7 +318,7 @@ impl Buckets {
             // The previous bucket can have another width.
             from: start.max(previous_end),
             to: start + width,
-            sums: *sums,
+            sums: sums.clone(),
         });
     }
 }

@@ -14,15 +14,14 @@ use crate::records::keys::{
     time_in_key,
 };
 use crate::records::request::{BatchWrite, RecordKind, WriteCause};
-use crate::records::sizes::formats::{
-    ComparedFormats, FormatFigures, decode_micros, encode_micros,
-};
+use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
+use crate::records::sizes::samples::{decode_micros, encode_micros};
 
 /// The `format` of a delta's size record.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
 /// First byte of a stored row. Earlier builds have written lower ones.
-const TAG: u8 = 3;
+const TAG: u8 = 4;
 
 /// The tag, the causes and the format.
 const HEADER_BYTES: usize = 3;
@@ -331,10 +330,8 @@ impl SizeRecord {
         columnar.bytes = Some(number("columnar bytes")?);
         if causes & TIMES_FLAG != 0 {
             for figures in [naive, compact, columnar] {
-                figures.encode_us =
-                    decode_micros(u32::from_le_bytes(reader.array("encode time")?).into());
-                figures.decode_us =
-                    decode_micros(u32::from_le_bytes(reader.array("decode time")?).into());
+                figures.encode_us = decode_micros(u32::from_le_bytes(reader.array("encode time")?));
+                figures.decode_us = decode_micros(u32::from_le_bytes(reader.array("decode time")?));
             }
         }
         reader.finish("size record")?;

@@ -6,19 +6,20 @@ use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, Format};
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 
-use crate::records::sizes::formats::{ComparedFormats, FormatSums};
+use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums};
 use crate::records::sizes::row::SizeRecord;
+use crate::records::sizes::samples::TimeSamples;
 
 /// First byte of a stored bucket. Earlier builds have written lower ones.
-pub(super) const BUCKET_TAG: u8 = 4;
+pub(super) const BUCKET_TAG: u8 = 5;
 
 /// The bits in the second byte of a stored bucket.
 const STARTUP_FLAG: u8 = 1;
 const INCOMPLETE_FLAG: u8 = 2;
 
-/// Sums, maxima and the first and last values of successive size records. The result does not
-/// depend on how the rows were grouped. Sums end at `u64::MAX`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// Sums, maxima, the first and last values, and the sampled times of successive size records. The
+/// sums do not depend on how the rows were grouped, and end at `u64::MAX`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
     pub(super) first: RowValues,
@@ -246,21 +247,25 @@ impl SizeSums {
 
     pub(super) fn formats(&self) -> ComparedFormats {
         self.formats
+            .each_ref()
             .map(|sums| sums.figures(self.batches, self.naive_bytes))
             .into()
     }
 
-    /// The measured times. They are stored last, and with a fixed length for the same reason as in
-    /// a row.
-    fn times(&mut self) -> impl Iterator<Item = &mut u64> {
-        let sampled = self
-            .formats
-            .iter_mut()
-            .filter(|sums| sums.sampled_naive_bytes > 0);
-        sampled.flat_map(|sums| [&mut sums.encode_time, &mut sums.decode_time])
+    /// The median times of a batch that has `naive_bytes` in the naive format, without sizes.
+    pub fn median_times(&self, naive_bytes: u64) -> ComparedFormats {
+        let times = self.formats.each_ref().map(|sums| {
+            let [encode_us, decode_us] = sums.samples.medians(naive_bytes);
+            FormatFigures {
+                encode_us,
+                decode_us,
+                ..FormatFigures::default()
+            }
+        });
+        times.into()
     }
 
-    /// All numbers but the measured times, in the order in which they are stored.
+    /// All numbers but the samples, in the order in which they are stored.
     fn numbers(&mut self) -> impl Iterator<Item = &mut dyn StoredNumber> {
         let whole = &mut self.whole;
         let renewals = &mut self.renewals;
@@ -279,7 +284,6 @@ impl SizeSums {
                 &mut sums.bytes,
                 &mut sums.unknown_naive_bytes,
                 &mut sums.estimates,
-                &mut sums.sampled_naive_bytes,
             ]
         });
         let sums: [&mut dyn StoredNumber; _] = [
@@ -326,8 +330,8 @@ impl SizeSums {
         for number in self.numbers() {
             reader::put(&mut value, number.get() as i64);
         }
-        for time in self.times() {
-            value.extend(time.to_le_bytes());
+        for format in &self.formats {
+            format.samples.encode(&mut value);
         }
         value
     }
@@ -354,8 +358,8 @@ impl SizeSums {
         for number in sums.numbers() {
             number.set(reader.varint("sums")? as u64);
         }
-        for time in sums.times() {
-            *time = reader.u64("times")?;
+        for format in &mut sums.formats {
+            format.samples = TimeSamples::decode(&mut reader)?;
         }
         reader.finish("sums")?;
         let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);

@@ -1,0 +1,166 @@
+//! `TimeSamples`: the times of one format in successive size records, and their medians.
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::{self, Reader};
+
+/// Times are stored as whole tenths of a microsecond.
+const TIME_UNITS_PER_MICRO: f64 = 10.0;
+
+/// With more samples, every second one is dropped. A cluster in real time reaches this number after
+/// 45 days.
+const MAX_SAMPLES: usize = 1 << 16;
+
+/// A sample counts for a batch if their sizes differ by at most this factor. Samples are more
+/// frequent while a cluster grows, and a small batch takes longer for each lease.
+const MAX_SIZE_FACTOR: f64 = 2.0;
+
+/// This number of samples counts even if their sizes differ more, so that a slow sample never
+/// decides alone.
+const MIN_COUNTED_SAMPLES: usize = 2;
+
+/// A varint and two times.
+const MIN_SAMPLE_BYTES: usize = 1 + 2 * size_of::<u32>();
+
+/// The median of some times. Of two middle ones it is the shorter, because other load on the
+/// machine can only add to a time.
+pub fn median_time(times: impl IntoIterator<Item = f64>) -> Option<f64> {
+    let mut times: Vec<_> = times.into_iter().collect();
+    times.sort_by(f64::total_cmp);
+    times.get(times.len().checked_sub(1)? / 2).copied()
+}
+
+/// A time as it is stored. 0 stands for no time.
+pub(super) fn encode_micros(micros: Option<f64>) -> u32 {
+    micros.map_or(0, |micros| {
+        ((micros * TIME_UNITS_PER_MICRO).round() as u32).max(1)
+    })
+}
+
+/// The inverse of [`encode_micros`].
+pub(super) fn decode_micros(units: u32) -> Option<f64> {
+    (units > 0).then(|| f64::from(units) / TIME_UNITS_PER_MICRO)
+}
+
+/// The times of one batch, in the unit of [`encode_micros`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct TimeSample {
+    /// The size of the batch in the naive format.
+    naive_bytes: u64,
+    encode_time: u32,
+    decode_time: u32,
+}
+
+/// The samples of one format. A median can't be calculated from sums, so they are kept one by one.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct TimeSamples(Vec<TimeSample>);
+
+impl TimeSamples {
+    /// The sample of a size record, or none if it has no times.
+    pub(super) fn of(naive_bytes: u64, encode_us: Option<f64>, decode_us: Option<f64>) -> Self {
+        if encode_us.is_none() {
+            return Self::default();
+        }
+        Self(vec![TimeSample {
+            naive_bytes,
+            encode_time: encode_micros(encode_us),
+            decode_time: encode_micros(decode_us),
+        }])
+    }
+
+    pub(super) fn append(&mut self, later: &Self) {
+        self.0.extend(&later.0);
+        if self.0.len() > MAX_SAMPLES {
+            self.0 = self.0.iter().step_by(2).copied().collect();
+        }
+    }
+
+    /// The median times to encode and to decode a batch that has `naive_bytes` in the naive format,
+    /// microseconds. Each sample is first scaled to that size.
+    pub(super) fn medians(&self, naive_bytes: u64) -> [Option<f64>; 2] {
+        let scale =
+            |sample: &TimeSample| naive_bytes.max(1) as f64 / sample.naive_bytes.max(1) as f64;
+        let factor = |sample: &TimeSample| scale(sample).max(scale(sample).recip());
+        let mut samples = self.0.clone();
+        samples.sort_by(|a, b| factor(a).total_cmp(&factor(b)));
+        let similar = samples.partition_point(|sample| factor(sample) <= MAX_SIZE_FACTOR);
+        samples.truncate(similar.max(MIN_COUNTED_SAMPLES));
+        let median = |time: fn(&TimeSample) -> u32| {
+            let scaled = samples
+                .iter()
+                .filter_map(|sample| Some(decode_micros(time(sample))? * scale(sample)));
+            decode_micros(encode_micros(median_time(scaled)))
+        };
+        [
+            median(|sample| sample.encode_time),
+            median(|sample| sample.decode_time),
+        ]
+    }
+
+    /// Appends the samples to a stored bucket. Times have a fixed length, so that a simulation
+    /// stores as many bytes on a slow machine as on a fast one.
+    pub(super) fn encode(&self, value: &mut Vec<u8>) {
+        reader::put(value, self.0.len() as i64);
+        for sample in &self.0 {
+            reader::put(value, sample.naive_bytes as i64);
+            value.extend(sample.encode_time.to_le_bytes());
+            value.extend(sample.decode_time.to_le_bytes());
+        }
+    }
+
+    /// The inverse of [`encode`](Self::encode).
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let count = reader.count("samples", 0..=MAX_SAMPLES as i64, MIN_SAMPLE_BYTES)?;
+        let mut samples = Vec::with_capacity(count);
+        for _ in 0..count {
+            samples.push(TimeSample {
+                naive_bytes: reader.varint("sampled bytes")? as u64,
+                encode_time: u32::from_le_bytes(reader.array("encode time")?),
+                decode_time: u32::from_le_bytes(reader.array("decode time")?),
+            });
+        }
+        Ok(Self(samples))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each pair has the size of a batch and its time.
+    fn samples(pairs: &[(u64, f64)]) -> TimeSamples {
+        let mut samples = TimeSamples::default();
+        for &(naive_bytes, micros) in pairs {
+            samples.append(&TimeSamples::of(naive_bytes, Some(micros), Some(micros)));
+        }
+        samples
+    }
+
+    #[test]
+    fn slow_sample_changes_no_median_if_there_is_another_sample() {
+        assert_eq!(samples(&[]).medians(100), [None; 2]);
+        for count in 2..6 {
+            for slow in 0..count {
+                let mut pairs = vec![(100, 3.0); count];
+                pairs[slow].1 = 900.0;
+                assert_eq!(samples(&pairs).medians(100), [Some(3.0); 2], "{pairs:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn samples_of_much_smaller_batches_count_only_if_they_are_needed() {
+        let small = [(10, 1.0), (11, 1.1), (12, 1.2), (13, 1.3)];
+        let mut grown = samples(&small);
+        grown.append(&samples(&[(1_000, 9_000.0)]));
+        assert_eq!(grown.medians(1_000), [Some(100.0); 2]);
+        grown.append(&samples(&[(800, 16.0)]));
+        assert_eq!(grown.medians(1_000), [Some(20.0); 2]);
+    }
+
+    #[test]
+    fn number_of_samples_is_limited() {
+        let samples = samples(&vec![(100, 3.0); 3 * MAX_SAMPLES]);
+        assert!(samples.0.len() <= MAX_SAMPLES);
+        assert_eq!(samples.medians(100), [Some(3.0); 2]);
+    }
+}
