@@ -268,7 +268,7 @@ fn driver_fails_with_its_node_and_the_others_wait_for_the_election() {
     );
 
     // The next driver must not add the detection time to a planned stop.
-    let outage = &check("stop-node+node-0")["outages"][0];
+    let outage = &check("stop-node+node-0")["recorded_outages"][0];
     assert!(
         outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap() < 8_000,
         "{outage}"

@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
+use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_metadata::outages::Outage;
+use leasehold_sim::START_TIME;
 use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::tempdir;
@@ -36,6 +40,119 @@ fn new_cluster_at_full_speed_has_the_same_outages_whenever_it_starts() {
     let first = durations();
     assert_eq!(first.len(), 3);
     assert_eq!(first, durations());
+}
+
+/// One fault of each kind that `run` can inject, and that lets partitions lose their server.
+const SINGLE_FAULTS: &[&str] = &[
+    "do = 'crash-node', node = 'node2'",
+    "do = 'restart-node', node = 'node2', down = '1s'",
+    "do = 'restart-storm', node = 'node2', down = '1s', count = 3",
+    "do = 'stop-node', node = 'node2'",
+    "do = 'rolling-restart', down = '2s'",
+    "do = 'pause-node', node = 'node2', for = '700ms'",
+    "do = 'pause-node', node = 'node2', for = '10s'",
+    "do = 'freeze-node', node = 'node2', for = '10s'",
+    "do = 'slow-node', node = 'node2', delay = '4s', for = '10s'",
+    "do = 'fail-service', node = 'node2', for = '10s'",
+    "do = 'partition', from = 'node1', to = 'all', for = '10s'",
+    "do = 'cut', from = 'node1', to = 'all', for = '10s'",
+    "do = 'cut', from = 'all', to = 'node1', for = '10s'",
+    "do = 'clog', from = 'all', to = 'node1', for = '10s'",
+    "do = 'slow-link', from = 'active', to = 'nodes', delay = '6s', for = '10s'",
+    "do = 'wrong-clock', target = 'node2', step = '3s', for = '10s'",
+    "do = 'stall-store', for = '10s'",
+    "do = 'slow-store', delay = '4s', for = '10s'",
+    "do = 'fill-store', for = '10s'",
+    "do = 'block-batches', for = '10s'",
+    "do = 'restart-driver', down = '10s'",
+    "do = 'crash-driver', down = '10s'",
+    "do = 'pause-driver', for = '10s'",
+    "do = 'freeze-driver', for = '10s'",
+];
+
+/// The two commands draw other delays for the store, so their times differ by some milliseconds.
+const MAX_DIFFERENCE_MS: u64 = 100;
+
+/// Asserts that the summary of `run`, `outages` and `check` agree about a fault at 30 s, in a run
+/// that ends after `seconds`. Returns the number of outages.
+fn assert_same_outages(fault: &str, seconds: u64) -> usize {
+    let folder = tempdir().unwrap();
+    let path = folder.path();
+    let scenario =
+        format!("duration = '{seconds}s'\ntables = 4\noperation = [{{ at = '30s', {fault} }}]");
+    fs::write(path.join("fault.toml"), scenario).unwrap();
+    let summary = json_of(
+        path,
+        0,
+        "run fault.toml --speed=max --listen=127.0.0.1:0 --json",
+    );
+    let listed = json_of(path, 0, "outages --json");
+    let checked = json_of(path, 0, "check fault.toml --json");
+    let [of_run, of_check] = [&listed, &checked]
+        .map(|report| serde_json::from_value::<Vec<Outage>>(report["outages"].clone()).unwrap());
+    let context = format!("{fault}\nrun: {of_run:#?}\ncheck: {of_check:#?}");
+    assert_eq!(summary["outages"], of_run.len(), "{context}");
+    assert_eq!(of_run.len(), of_check.len(), "{context}");
+
+    // A run begins at the time of the machine. Its first batch is stored just before the first
+    // partition is served.
+    let first_batch_ms = &json_of(path, 0, "sizes --json")["summary"]["first_time"];
+    let first_served_us = &checked["measures"]["first_served_us"]["min"];
+    let run_start = ClusterTime::from_millis(first_batch_ms.as_u64().unwrap())
+        - Duration::from_millis(first_served_us.as_u64().unwrap() / 1_000);
+    let times_ms = |outage: &Outage, start: ClusterTime| {
+        let end = start + Duration::from_secs(seconds);
+        [outage.from - start, outage.duration(end)].map(DurationExt::millis)
+    };
+    let mut longest_ms = 0;
+    for (run, check) in of_run.iter().zip(&of_check) {
+        assert!(run.is_measured, "{context}");
+        let facts = |outage: &Outage| (outage.partitions, outage.cause, outage.to.is_some());
+        assert_eq!(facts(run), facts(check), "{context}");
+        let checked_ms = times_ms(check, START_TIME);
+        for (run_ms, check_ms) in times_ms(run, run_start).into_iter().zip(checked_ms) {
+            assert!(run_ms.abs_diff(check_ms) <= MAX_DIFFERENCE_MS, "{context}");
+        }
+        longest_ms = longest_ms.max(checked_ms[1]);
+    }
+    // This figure of `check` is measured for each partition, apart from its list of outages.
+    let unserved_ms = checked["measures"]["unserved_us"]["max"]
+        .as_u64()
+        .unwrap_or(0)
+        / 1_000;
+    for other_ms in [summary["longest_outage_ms"].as_u64().unwrap(), unserved_ms] {
+        assert!(
+            other_ms.abs_diff(longest_ms) <= MAX_DIFFERENCE_MS,
+            "{other_ms} ms, {context}"
+        );
+    }
+    of_run.len()
+}
+
+#[test]
+fn run_and_check_have_the_same_outages_for_each_kind_of_fault() {
+    let counts = SINGLE_FAULTS
+        .iter()
+        .map(|fault| assert_same_outages(fault, 70));
+    assert!(counts.filter(|count| *count > 0).count() >= 18);
+}
+
+#[test]
+fn run_that_stops_before_the_driver_notices_a_crash_has_its_outage() {
+    assert_eq!(assert_same_outages("do = 'crash-node'", 32), 1);
+}
+
+#[test]
+fn frozen_driver_is_not_taken_for_a_restart_of_the_nodes() {
+    let folder = tempdir().unwrap();
+    let fault = "check --tables 2 --for 1m --json --do";
+    let mut arguments: Vec<_> = fault.split(' ').collect();
+    arguments.push("freeze-driver at 20s for 10s");
+    let report: Value = serde_json::from_str(&stdout_of(folder.path(), 0, &arguments)).unwrap();
+    assert_eq!(
+        column(&report["recorded_outages"], "cause"),
+        json!(["wrong-clock"])
+    );
 }
 
 #[test]

@@ -224,6 +224,16 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.press(ENTER);
     browser.wait(&is_healthy);
 
+    // A node that is cut off is not shown as up.
+    browser.value(SELECT_NODE2);
+    browser.value("document.querySelector('[aria-label=\"Cut off 10s node2\"]').click()");
+    browser.wait(&format!("{}.includes('node2cut off')", text("rows")));
+
+    // The driver has a row, with a button that restarts it.
+    browser.wait(&format!("{}.startsWith('driver1active')", text("drivers")));
+    browser.value("document.querySelector('#drivers button').click()");
+    browser.wait(&format!("{}.includes('crash-driver')", text("events")));
+
     // Errors are shown.
     browser.value(
         "(document.getElementById('create-count').value = 1e9,

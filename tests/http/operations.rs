@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::status::NodeState;
+use leasehold_daemon::status::{DriverState, NodeState};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
@@ -339,4 +339,28 @@ fn format_that_exceeds_the_value_limit_is_refused() {
         view.status().renewals > before.renewals + 2
     });
     assert_eq!(live.server.view.status().accepted, 20);
+}
+
+#[test]
+fn faults_of_the_network_and_of_drivers_are_shown() {
+    let live = Live::start(SMALL);
+    live.until("all partitions are served", |view| {
+        view.status().first_all_served.is_some()
+    });
+    let cut = json!({"do": "partition", "from": "node1", "to": "all", "for": "1d"});
+    send(&live, "POST", "/v1/operations", &cut, 202);
+    live.until("the other nodes have taken over", |view| {
+        let status = view.status();
+        let node = &status.nodes[0];
+        status.outages == 1 && node.state == NodeState::CutOff && node.leases == 0
+    });
+
+    let cut = json!({"do": "partition", "from": "driver1", "to": "store", "for": "1d"});
+    let pause = json!({"do": "pause-driver", "target": "driver1", "for": "1d"});
+    for (fault, state) in [(cut, DriverState::CutOff), (pause, DriverState::Paused)] {
+        send(&live, "POST", "/v1/operations", &fault, 202);
+        live.until("the driver's fault is shown", |view| {
+            view.status().drivers[0] == state
+        });
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, DurationExt};
-use leasehold_metadata::outages::{Outage, OutageCause};
+use leasehold_metadata::outages::Outage;
 
 use crate::output::{Table, count, short_duration};
 
@@ -67,20 +67,10 @@ pub(crate) fn outage_table(
         text.push_str("≥ marks an outage that may have been longer, for example because it is not\nknown when the \
          node failed.\n");
     }
-    if outages
-        .iter()
-        .any(|outage| outage.cause == OutageCause::NodeStalled && outage.at_least)
-    {
-        text.push_str("A node-stalled outage is shorter than shown if the node kept serving and only\nits reports \
-         were lost.\n");
-    }
-    if outages
-        .iter()
-        .any(|outage| outage.cause == OutageCause::NodeLost && !outage.at_least)
-    {
+    if outages.iter().any(|outage| !outage.is_measured) {
         text.push_str(
-            "A node-lost outage counts from when the node stopped reporting. If the node was\nonly cut off, it \
-             kept serving until its leases expired.\n",
+            "These times are estimates, because a driver can't see what its nodes serve. For\n\
+             example, a node that was only cut off served for longer than it seems.\n",
         );
     }
     text
@@ -88,6 +78,8 @@ pub(crate) fn outage_table(
 
 #[cfg(test)]
 mod tests {
+    use leasehold_metadata::outages::OutageCause;
+
     use super::*;
     use crate::output::{assert_fits_80_columns, utc_seconds};
 
@@ -102,6 +94,7 @@ mod tests {
             cause: OutageCause::StoreLostWrites,
             unserved: 0,
             at_least: true,
+            is_measured: false,
         };
         let outages = [
             outage(None, &["ignite-node-with-a-long-name-7"]),

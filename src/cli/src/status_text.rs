@@ -332,7 +332,7 @@ fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest_ms = longest_outage(status).millis();
     match (status.outages + status.open_outages, status.outage) {
-        // A planned move, or an outage that is not certain yet.
+        // A real driver has seen a planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
             "\nSome partitions were not served for {}{} s.\nThis was not recorded as an outage.",
             if period.is_upper_bound {
@@ -346,7 +346,7 @@ fn describe_outages(status: &Status) -> String {
         // The others have never been served.
         (0, None) => String::new(),
         (outages, _) => format!(
-            "\n{} lasted {} s{}.",
+            "\n{} lasted {} s{}{}.",
             match outages {
                 1 => "There was 1 outage, which".to_owned(),
                 _ => format!("There were {} outages. The longest", count(outages)),
@@ -356,6 +356,11 @@ fn describe_outages(status: &Status) -> String {
                 if longest_ms < 100 { 3 } else { 1 }
             ),
             if present.is_some() { " so far" } else { "" },
+            if status.command == "driver" {
+                ", as the driver estimates"
+            } else {
+                ""
+            },
         ),
     }
 }

@@ -11,9 +11,8 @@ use leasehold_format::model::ids::{Incarnation, NodeName};
 use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
+use leasehold_metadata::outages::OutageRecord;
 use leasehold_sketch::statistics::KeySnapshot;
-
-use crate::status::UnservedPeriod;
 
 /// An action for the event loop.
 #[derive(Debug)]
@@ -77,8 +76,9 @@ pub enum LocalClusterEvent {
     /// Nodes serve groups that had no server. For each that was served before, this has the time
     /// without a server.
     ServingStarted(Vec<Duration>),
-    /// All groups are served again that had been served before.
-    AllServed(UnservedPeriod),
+    /// An outage that the simulation measures has begun, changed or ended. After its end, it can
+    /// still get a cause.
+    Outage(Arc<OutageRecord>),
     /// The watch of the process with this name could not resume after a compaction, so it has read
     /// the leases again.
     WatchResynced(String),

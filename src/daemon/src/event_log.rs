@@ -108,6 +108,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             "a stored value is damaged, and counts as lost: {damage}"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
+        DriverEvent::UnstoredLeases(report) => warn!(
+            driver,
+            "{report}: the store may have lost writes, or a driver's clock went back"
+        ),
         DriverEvent::WaitingForLostLeases(wait) => info!(driver, "{wait}"),
         DriverEvent::LatencyNearTakeover { latency, takeover } => warn!(
             driver,

@@ -34,9 +34,6 @@ const MAX_COMMANDS_PER_TURN: usize = 1_024;
 /// Shortest real time between two runs of the periodic tasks.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// With `--speed max`: cluster time between two searches for an outage that no driver reports.
-const OUTAGE_SEARCH_INTERVAL: Duration = Duration::from_secs(10);
-
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -55,7 +52,8 @@ const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 pub struct EventLoop {
     machine: Box<dyn StateMachine>,
     store: StoreClient,
-    /// The store without injected faults, for the progress of a scenario.
+    /// The store without injected faults, for the progress of a scenario and the measured
+    /// outages.
     progress_store: Arc<dyn Metastorage>,
     /// Whether the last write of that progress has failed.
     has_progress_failed: bool,
@@ -76,8 +74,6 @@ pub struct EventLoop {
     /// it.
     last_visible_at: LocalTime,
     tasks_run_at: Option<Instant>,
-    /// With `--speed max`: the time of the next search for an outage that no driver reports.
-    next_outage_search: LocalTime,
 }
 
 impl EventLoop {
@@ -122,7 +118,6 @@ impl EventLoop {
             refused_call: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
-            next_outage_search: start,
         })
     }
 
@@ -139,6 +134,9 @@ impl EventLoop {
     /// The number of shown outages that the store does not have. Call it after [`run`](Self::run).
     /// May block.
     pub fn unstored_outages(&self) -> u64 {
+        if let Some(count) = self.machine.unstored_outages() {
+            return count;
+        }
         // The next driver on a shared store records the outages that are still going on.
         if self.progress_store.is_shared() {
             return 0;
@@ -167,9 +165,9 @@ impl EventLoop {
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
         self.view.refresh(&mut *self.machine, Duration::ZERO);
-        self.view.outages.show_unacknowledged();
-        self.store_open_outages(true);
         self.store.end_threads();
+        // The summary says how many outages could not be stored.
+        let _ = self.machine.store_outages(&*self.progress_store, true);
         if result.is_ok()
             && let Err(error) = self.machine.store_progress(&*self.progress_store, true)
         {
@@ -305,9 +303,6 @@ impl EventLoop {
         if self.store.is_watch_behind() {
             self.read_watch(self.machine.now())?;
         }
-        if self.speed == Speed::Max {
-            self.store_outages_at_full_speed();
-        }
         self.run_periodic_tasks(late);
         Ok(())
     }
@@ -327,6 +322,8 @@ impl EventLoop {
 
     fn apply_outputs(&mut self, outputs: Vec<DaemonOutput>) -> Result<(), DaemonError> {
         self.store_progress();
+        // If the store fails, the status says so, and the outages stay in memory for the next try.
+        let _ = self.machine.store_outages(&*self.progress_store, false);
         for output in outputs {
             match output {
                 DaemonOutput::Store(call) => self.send_store_call(call)?,
@@ -482,33 +479,6 @@ impl EventLoop {
         }
         self.tasks_run_at = Some(now());
         self.view.refresh(&mut *self.machine, late);
-        if self.speed != Speed::Max {
-            self.store_open_outages(false);
-        }
-    }
-
-    /// Stores the open outages if that is due in cluster time. These writes affect the simulation,
-    /// so at full speed they must not depend on real time.
-    fn store_outages_at_full_speed(&mut self) {
-        let now = self.machine.now();
-        if now >= self.next_outage_search
-            || self
-                .view
-                .outages
-                .is_write_due(self.machine.cluster_time(now))
-        {
-            self.next_outage_search = now + OUTAGE_SEARCH_INTERVAL;
-            self.view.update_status(&mut *self.machine);
-            self.store_open_outages(false);
-        }
-    }
-
-    /// Stores the open outages of a simulated cluster, including one that no driver reports. The
-    /// status must be up to date.
-    fn store_open_outages(&mut self, is_ending: bool) {
-        let outages = &mut self.view.outages;
-        outages.check_expired_leases(&self.machine.cluster_settings());
-        self.store.write_outages(outages.take_unstored(is_ending));
     }
 
     /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on.

@@ -25,7 +25,7 @@ pub enum LiveEvent {
     /// An accepted lease will not be renewed any more.
     #[schemars(skip)]
     Denied(LeaseInfo),
-    /// An outage was detected, or has ended.
+    /// An outage was detected, has got another cause, or has ended.
     Outage(Outage),
     /// A batch was stored.
     #[schemars(skip)]

@@ -107,6 +107,24 @@ pub trait StateMachine: Send {
         Ok(())
     }
 
+    /// Stores the outages that a simulation has measured, if that is due or the run `has_stopped`.
+    /// A real driver stores its outages with store calls. May block.
+    ///
+    /// # Errors
+    /// If the store fails. A later call then tries again.
+    fn store_outages(
+        &mut self,
+        _store: &dyn Metastorage,
+        _has_stopped: bool,
+    ) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Number of measured outages that the store lacks. `None` for a real driver.
+    fn unstored_outages(&self) -> Option<u64> {
+        None
+    }
+
     /// The time that an injected fault adds to each store call.
     fn injected_store_delay(&self) -> Duration {
         Duration::ZERO

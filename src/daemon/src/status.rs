@@ -59,8 +59,9 @@ pub struct Status {
     /// report to this driver.
     #[serde(default)]
     pub unknown: u64,
-    /// The current or the latest time during which partitions were not served. It follows what the
-    /// nodes serve, so it begins some seconds before the outage is recorded.
+    /// The current or the latest time during which partitions were not served. A simulation gives
+    /// its oldest open outage, or the one that has ended last. A driver goes by the reports of its
+    /// nodes, so this time begins some seconds before the outage is recorded.
     pub outage: Option<UnservedPeriod>,
     /// Number of outages whose end this process has recorded.
     pub outages: u64,
@@ -132,8 +133,9 @@ pub struct Status {
     pub faults_allowed: bool,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
-    /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`.
-    /// `leasehold driver` lists only itself.
+    /// The state of each driver: `active`, `standby`, `starting` or `halted`. A simulated driver
+    /// can also be `down`, `paused`, or `cut-off` from the store. `leasehold driver` lists only
+    /// itself.
     #[schemars(with = "Vec<String>")]
     pub drivers: Vec<DriverState>,
 }
@@ -245,6 +247,8 @@ pub enum NodeState {
     WrongClock,
     /// It is a simulated node that stands still.
     Paused,
+    /// It is a simulated node that can't talk to its driver. It serves until its leases expire.
+    CutOff,
     /// It is running, but the checks of its `--service-health` fail.
     ServiceDown,
     /// It does not report to this driver, but may still serve.
@@ -260,6 +264,7 @@ impl NodeState {
             Self::Up => "up",
             Self::WrongClock => "wrong-clock",
             Self::Paused => "paused",
+            Self::CutOff => "cut-off",
             Self::ServiceDown => "service-down",
             Self::Unknown => "unknown",
             Self::Down => "down",
@@ -279,6 +284,10 @@ pub enum DriverState {
     Starting,
     /// It is a simulated driver that is not running.
     Down,
+    /// It is a simulated driver that stands still.
+    Paused,
+    /// It is a simulated driver that can't talk to the store.
+    CutOff,
     /// It has found stored data that it can't read and must not overwrite.
     Halted,
 }
@@ -293,8 +302,9 @@ pub struct NodeStatus {
     /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no
     /// new leases. `service-down`: up, but its `--service-health` fails, so that its leases go to
     /// other replicas. `unknown`: it does not report to this driver, but may still serve.
+    /// `cut-off`: a simulated node can't talk to its driver, and serves until its leases expire.
     #[schemars(with = "String")]
-    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "service-down", "unknown", "down"]))]
+    #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "cut-off", "service-down", "unknown", "down"]))]
     pub state: NodeState,
     /// Its part in the cluster. A removed node is not listed.
     #[serde(default)]
@@ -313,7 +323,8 @@ pub struct NodeStatus {
     /// milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted_in_ms: Option<u64>,
-    /// Accepted leases that it holds. For a node process, those under which it reports to serve.
+    /// The leases under which it serves. For a node process, that is what it reports. For a paused
+    /// node, these are the valid leases that it holds.
     pub leases: u64,
     /// Number of its starts since this process started.
     pub starts: u64,
@@ -325,7 +336,10 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// The leases under which the node serves now. A paused node serves nothing.
     pub(crate) fn serving_leases(&self) -> u64 {
-        let is_running = matches!(self.state, NodeState::Up | NodeState::WrongClock);
+        let is_running = matches!(
+            self.state,
+            NodeState::Up | NodeState::WrongClock | NodeState::CutOff
+        );
         if is_running { self.leases } else { 0 }
     }
 }
@@ -357,7 +371,7 @@ mod tests {
     fn states_have_the_names_that_the_api_describes() {
         let schema = schemars::schema_for!(NodeStatus).to_value();
         let names = schema["properties"]["state"]["enum"].as_array().unwrap();
-        assert_eq!(names.len(), 6);
+        assert_eq!(names.len(), 7);
         for name in names {
             assert_eq!(name, NodeState::deserialize(name).unwrap().name());
         }

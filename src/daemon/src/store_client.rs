@@ -13,12 +13,11 @@ use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::outages::{OutageProgress, OutageRecord};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_metadata::records::sizes::{ComparedFormats, SizeEstimator, UnrecordedBytes};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, outages, size_key};
+use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch, WatchEvent};
 use leasehold_stores::retry::Backoff;
@@ -470,20 +469,6 @@ impl StoreClient {
             stored_at: None,
         };
         Some((write, batch))
-    }
-
-    /// Stores open outages. If that fails, they are left to a driver.
-    pub(crate) fn write_outages(&self, outages: Vec<(Arc<OutageRecord>, OutageProgress)>) {
-        for (record, progress) in outages {
-            let write = move |store: &dyn Metastorage| {
-                let _ = outages::write_unversioned(store, record, progress);
-                None
-            };
-            match &self.threads {
-                Some(threads) => threads.spawn(&self.store, write),
-                None => drop(write(&*self.store.store)),
-            }
-        }
     }
 
     /// Runs a call in place and returns its result, or runs it on a thread, which posts the result

@@ -337,16 +337,21 @@ impl ViewUpdater {
                     self.view.update_timeline();
                 }
             }
-            LocalClusterEvent::AllServed(period) => {
-                self.view
-                    .update_status(|status| status.outage = Some(*period));
+            LocalClusterEvent::Outage(record) => {
+                let has_begun_or_ended = self.outages.show(record);
+                // The chart of the leaseholders must show the start and the end of the outage, also
+                // in a fast simulation.
+                if has_begun_or_ended {
+                    self.update_status(cluster);
+                    self.view.update_timeline();
+                }
             }
             _ => {}
         }
     }
 
     fn on_driver_event(&mut self, time: ClusterTime, driver: usize, event: &DriverEvent) {
-        self.outages.on_driver_event(driver, event);
+        self.outages.on_driver_event(event);
         let metrics = self.view.metrics();
         let on_unconfirmed = |result, reason: &str| {
             metrics.writes.get_or_create(&[("result", result)]).inc();

@@ -178,7 +178,7 @@ impl Leadership {
             .outages
             .load(self.leases.batch(), written_at, time.time());
         if stored.revision == 0 {
-            step.recorder.outages.record_missing_batch();
+            step.recorder.outages.record_missing_batch(time.time());
         }
         step.recorder.outages.record_term(time.time());
         self.offers.load(self.leases.batch(), time, step);
@@ -614,7 +614,7 @@ impl Leadership {
         {
             let left_ms = (until.time() - report.sent.time()).millis();
             let text = format!("{node} holds leases that are not stored, for {left_ms} ms more");
-            step.emit(DriverEvent::StateLost(text));
+            step.emit(DriverEvent::UnstoredLeases(text));
         }
         if is_first && self.delayed_until.is_some() {
             self.renew_soon(roster, step);

@@ -160,6 +160,9 @@ pub enum DriverEvent {
     ServiceDown(NodeName, bool),
     /// The store has lost writes that it had acknowledged. Contains the evidence.
     StateLost(String),
+    /// A node holds leases that the stored batch lacks. Either the store has lost writes, or a
+    /// driver whose clock went back has shortened these leases. Contains the node's report.
+    UnstoredLeases(String),
     /// The stored epoch, heartbeat or waits are damaged. The active driver writes them again.
     Damaged(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.

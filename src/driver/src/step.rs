@@ -126,11 +126,15 @@ impl Step<'_> {
     }
 
     pub(crate) fn emit(&mut self, event: DriverEvent) {
-        if matches!(event, DriverEvent::StateLost(_)) {
-            self.recorder
-                .outages
-                .evidence
-                .record_lost_writes(self.cluster_time());
+        let time = self.cluster_time();
+        let evidence = &mut self.recorder.outages.evidence;
+        match event {
+            DriverEvent::StateLost(_) => {
+                evidence.record_lost_writes(time);
+                evidence.record_proof_of_loss(time);
+            }
+            DriverEvent::UnstoredLeases(_) => evidence.record_lost_writes(time),
+            _ => {}
         }
         self.outputs.push(Output::Event(event));
     }

@@ -152,7 +152,8 @@ impl NodeRuntime {
             logged_errors: BTreeSet::new(),
         };
         let links: Vec<_> = drivers.into_iter().map(link).collect();
-        let handle = NodeHandle::new(new_incarnation(name, &config));
+        let id = NodeId::from_halves(random_seed(), random_seed());
+        let handle = NodeHandle::new(new_incarnation(name, id, &config));
         // The node's server may answer probes before the first turn of `run`.
         let first_summary = summary(&mut handle.lock(), &links, Totals::default());
         handle.summaries().send_replace(first_summary);
@@ -231,10 +232,11 @@ impl NodeRuntime {
         let now = uptime();
         node.tick(now);
         if let Some(why) = node.failure().filter(|_| !node.is_leaving()) {
-            warn!("{why}: the node restarts without leases");
+            warn!("{why}: the node continues with a new id and without leases");
             (0..self.links.len()).for_each(|driver| self.close(node, driver));
             self.config.cluster = node.cluster();
-            *node = new_incarnation(node.incarnation().name.clone(), &self.config);
+            let Incarnation { name, id } = node.incarnation().clone();
+            *node = new_incarnation(name, id.next_in_process(random_seed()), &self.config);
         }
         let mut next_at = now + POLL_INTERVAL;
         for driver in 0..self.links.len() {
@@ -456,8 +458,7 @@ impl NodeRuntime {
     }
 }
 
-fn new_incarnation(name: NodeName, config: &NodeConfig) -> Node {
-    let id = NodeId::from_halves(random_seed(), random_seed());
+fn new_incarnation(name: NodeName, id: NodeId, config: &NodeConfig) -> Node {
     Node::new(
         uptime(),
         Incarnation { name, id },

@@ -9,9 +9,12 @@ use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation, 
 use leasehold_daemon::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use leasehold_daemon::settings::ProcessSettings;
 use leasehold_daemon::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
-use leasehold_daemon::status::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod};
+use leasehold_daemon::status::{
+    DriverState, KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod,
+};
 use leasehold_daemon::view::View;
-use leasehold_driver::store_call::CallId;
+use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
@@ -20,24 +23,27 @@ use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminError, CommandId};
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::catalog::settings::ClusterSettings;
-use leasehold_metadata::records::request::StoreReply;
+use leasehold_metadata::outages::{OutageCause, OutageProgress};
+use leasehold_metadata::records::outages;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
 use leasehold_metastorage::store::{Metastorage, StoreError, Transaction};
-use leasehold_scenario::{Definition, Operation, Progress, Scenario, SimulationStart};
+use leasehold_scenario::{Definition, Operation, Process, Progress, Scenario, SimulationStart};
 use leasehold_sim::Observer;
 use leasehold_sim::assumptions::Assumptions;
+use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
 use leasehold_sim::cluster::operations::ClusterRequest;
 use leasehold_sim::cluster::process::NodeProcess;
-use leasehold_sim::cluster::{Cluster, serving};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use serde_json::json;
 use tracing::debug;
 
 use crate::operation::steps_clock_beyond;
+use crate::outage_writer::OutageWriter;
 
 /// The settings of a process that runs with this scenario.
 pub fn process_settings(scenario: &Scenario) -> ProcessSettings {
@@ -68,6 +74,7 @@ pub struct SimulatedCluster {
     /// The [number of changes](Cluster::progress_changes) in the stored progress.
     stored_changes: Option<u64>,
     assumptions: Assumptions,
+    outage_writer: OutageWriter,
 }
 
 impl SimulatedCluster {
@@ -98,6 +105,9 @@ impl SimulatedCluster {
         let is_resumed = started.is_resumed || update.is_some();
         let mut cluster =
             Cluster::restore(catalog, plan.scenario, plan.progress, &leases, is_resumed);
+        let stored_outages = outages::read_stored(store)?;
+        let outage_progress = stored_outages.progress;
+        cluster.on_stored_outages(stored_outages);
         if let Some(update) = &update {
             let event = WatchedRevision {
                 revision: update.revision,
@@ -108,7 +118,7 @@ impl SimulatedCluster {
             cluster.on_stored_leases(&update.batch, ClusterTime::ZERO);
         }
         let has_scenario = plan.definition.source.is_some();
-        let mut machine = Self::new(cluster, plan.definition, keeps_progress);
+        let mut machine = Self::new(cluster, plan.definition, keeps_progress, outage_progress);
         // A run without a scenario can also start while the disk is full.
         if has_scenario {
             machine.store_progress(store, false)?;
@@ -116,7 +126,12 @@ impl SimulatedCluster {
         Ok(Some(Recovered::new(machine, started, update)))
     }
 
-    fn new(cluster: Cluster, definition: Definition, keeps_progress: bool) -> Self {
+    fn new(
+        cluster: Cluster,
+        definition: Definition,
+        keeps_progress: bool,
+        outage_progress: OutageProgress,
+    ) -> Self {
         let scenario = cluster.scenario();
         let running = cluster.nodes().iter().filter(|node| node.id().is_some());
         Self {
@@ -128,6 +143,7 @@ impl SimulatedCluster {
             keeps_progress,
             stored_changes: None,
             assumptions: Assumptions::default(),
+            outage_writer: OutageWriter::new(outage_progress),
             cluster,
         }
     }
@@ -149,13 +165,83 @@ impl SimulatedCluster {
 
     /// Checks the assumptions after a step of the cluster, and translates the outputs of that step.
     fn finish_step(&mut self, outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
-        for output in &outputs {
-            if let ClusterOutput::Event(event) = output {
-                self.assumptions.on_cluster_event(&self.cluster, event);
+        let mut translated = Vec::new();
+        for output in outputs {
+            match &output {
+                ClusterOutput::Event(event) => {
+                    self.assumptions.on_cluster_event(&self.cluster, event);
+                    if let ClusterEvent::Outage(record) = event {
+                        self.outage_writer.add(record.clone());
+                    }
+                }
+                ClusterOutput::Store(call) if self.answer_outage_call(call) => continue,
+                _ => {}
             }
+            translated.extend(translate_output(output));
         }
         self.assumptions.check_clocks(&self.cluster);
-        outputs.into_iter().filter_map(translate_output).collect()
+        translated
+    }
+
+    /// Answers a driver's request about its outage log without executing it. The stored log has the
+    /// measured outages instead, which include the driver's explanation. Returns false for any
+    /// other request.
+    fn answer_outage_call(&mut self, call: &StoreCall) -> bool {
+        let reply = match call.request {
+            StoreRequest::WriteOutages { .. } | StoreRequest::PruneOutages(_) => {
+                StoreReply::Committed(0)
+            }
+            StoreRequest::CheckOutages(_) => StoreReply::Outages(None),
+            _ => return false,
+        };
+        let latency = self.draw_store_latency();
+        self.cluster
+            .complete_store_call(latency, call.call_id(), reply);
+        true
+    }
+
+    fn node_status(&self, node: &NodeProcess, held: &LeasesByHolder) -> NodeStatus {
+        let cluster = &self.cluster;
+        let ahead = node.clock.ahead(cluster.now());
+        let state = match node.id() {
+            None => NodeState::Down,
+            Some(_) if node.is_paused() => NodeState::Paused,
+            Some(_) if cluster.is_cut_off(Process::Node(node.index)) => NodeState::CutOff,
+            Some(_) if ahead.unsigned_abs() > cluster.scenario().timings.max_skew => {
+                NodeState::WrongClock
+            }
+            Some(_) => NodeState::Up,
+        };
+        // A paused node serves nothing, but it still holds its leases.
+        let leases = match node.id() {
+            Some(id) if node.is_paused() => held.get(&id).copied().unwrap_or(0),
+            _ => cluster.serving().served_by(node.index),
+        };
+        let members = cluster.member_states();
+        NodeStatus {
+            name: node.name.clone(),
+            id: node.id(),
+            state,
+            membership: members.of(&node.name),
+            can_take_leases: cluster.can_take_leases(&node.name),
+            availability_zone: members.availability_zone(&node.name).cloned(),
+            kept: KeptLeases::of(cluster.kept_by(&node.name)),
+            trusted_in_ms: cluster.trusted_in(&node.name).map(Duration::millis),
+            leases,
+            starts: u64::from(self.first_nodes.contains(&node.index)),
+            clock_ahead_ms: ahead.micros() as f64 / 1e3,
+        }
+    }
+
+    fn driver_states(&self) -> Vec<DriverState> {
+        let roles = self.cluster.driver_roles().enumerate();
+        roles
+            .map(|(index, role)| match role {
+                Some(_) if self.cluster.is_driver_paused(index) => DriverState::Paused,
+                Some(_) if self.cluster.is_cut_off(Process::Driver(index)) => DriverState::CutOff,
+                _ => driver_state(role),
+            })
+            .collect()
     }
 
     /// The simulated cluster.
@@ -197,6 +283,26 @@ impl StateMachine for SimulatedCluster {
         self.unstored_definition = None;
         self.stored_changes = Some(changes);
         Ok(())
+    }
+
+    fn store_outages(
+        &mut self,
+        store: &dyn Metastorage,
+        has_stopped: bool,
+    ) -> Result<(), StoreError> {
+        let outage = self.cluster.serving().outages().current_or_last();
+        let open = outage.filter(|outage| outage.to.is_none());
+        self.outage_writer.write_if_due(
+            store,
+            self.cluster.now().floor_millis(),
+            open.map(|outage| outage.from),
+            has_stopped,
+            self.cluster.scenario().limits.kept_outages,
+        )
+    }
+
+    fn unstored_outages(&self) -> Option<u64> {
+        Some(self.outage_writer.unstored_count())
     }
 
     fn has_slow_store(&self) -> bool {
@@ -265,8 +371,14 @@ impl StateMachine for SimulatedCluster {
         &mut self,
         duration: Duration,
         call: CallId,
-        reply: StoreReply,
+        mut reply: StoreReply,
     ) -> LocalTime {
+        // A new driver continues the open outages that it reads. It must find those without a
+        // cause by itself, or they would never get one.
+        if let StoreReply::Read(stored) = &mut reply {
+            let open = &mut stored.outages.open;
+            open.retain(|record| record.outage.cause != OutageCause::Unknown);
+        }
         loop_time(self.cluster.complete_store_call(duration, call, reply))
     }
 
@@ -304,51 +416,25 @@ impl StateMachine for SimulatedCluster {
     }
 
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime> {
-        let max_skew = self.cluster.scenario().timings.max_skew;
-        let node_status = |node: &NodeProcess| {
-            let ahead = node.clock.ahead(self.cluster.now());
-            let state = match node.id() {
-                None => NodeState::Down,
-                Some(_) if node.is_paused() => NodeState::Paused,
-                Some(_) if ahead.unsigned_abs() > max_skew => NodeState::WrongClock,
-                Some(_) => NodeState::Up,
-            };
-            NodeStatus {
-                name: node.name.clone(),
-                id: node.id(),
-                state,
-                membership: self.cluster.member_states().of(&node.name),
-                can_take_leases: self.cluster.can_take_leases(&node.name),
-                availability_zone: self
-                    .cluster
-                    .member_states()
-                    .availability_zone(&node.name)
-                    .cloned(),
-                kept: KeptLeases::of(self.cluster.kept_by(&node.name)),
-                trusted_in_ms: self.cluster.trusted_in(&node.name).map(Duration::millis),
-                leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
-                starts: u64::from(self.first_nodes.contains(&node.index)),
-                clock_ahead_ms: ahead.micros() as f64 / 1e3,
-            }
-        };
         status.nodes = self
             .cluster
             .nodes()
             .iter()
             .filter(|node| self.cluster.is_member(node.index))
-            .map(node_status)
+            .map(|node| self.node_status(node, held))
             .collect();
-        status.drivers = self.cluster.driver_roles().map(driver_state).collect();
+        status.drivers = self.driver_states();
         status.without_candidate = self.cluster.groups_without_candidate() as u64;
         status.lease_wait = self.cluster.lease_wait().map(|wait| wait.to_string());
         status.served = status.groups - self.cluster.serving().unserved_count() as u64;
-        status.outage = self
-            .cluster
-            .serving()
-            .outage(self.cluster.now())
-            .as_ref()
-            .map(unserved_period)
-            .or(status.outage);
+        let outage = self.cluster.serving().outages().current_or_last();
+        status.outage = outage.map(|outage| UnservedPeriod {
+            from: outage.from.millis(),
+            to: outage.to.map(ClusterTime::millis),
+            groups: outage.partitions,
+            longest_ms: outage.duration(self.cluster.now()).millis(),
+            is_upper_bound: false,
+        });
         self.cluster
             .serving()
             .unserved()
@@ -407,6 +493,8 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
     use DaemonEvent::{Catalog, Local};
 
     Some(match event {
+        // The measured outages replace the estimates of the drivers.
+        ClusterEvent::Driver(_, DriverEvent::Outage(_)) => return None,
         ClusterEvent::Driver(driver, event) => DaemonEvent::Driver { driver, event },
         ClusterEvent::DriverClock(driver, state) => DaemonEvent::DriverClock { driver, state },
         ClusterEvent::DriverClockMoved(driver, added) => {
@@ -437,9 +525,7 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
             let times = interrupted.map(|start| start.unserved_for);
             Local(LocalClusterEvent::ServingStarted(times.collect()))
         }
-        ClusterEvent::AllServed(period) => {
-            Local(LocalClusterEvent::AllServed(unserved_period(&period)))
-        }
+        ClusterEvent::Outage(record) => Local(LocalClusterEvent::Outage(record)),
         ClusterEvent::WatchResynced(process) => {
             Local(LocalClusterEvent::WatchResynced(process.to_string()))
         }
@@ -455,14 +541,4 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
             return None;
         }
     })
-}
-
-fn unserved_period(period: &serving::UnservedPeriod) -> UnservedPeriod {
-    UnservedPeriod {
-        from: period.from.millis(),
-        to: period.to.map(ClusterTime::millis),
-        groups: period.groups as u64,
-        longest_ms: period.longest.millis(),
-        is_upper_bound: false,
-    }
 }

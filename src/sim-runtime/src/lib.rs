@@ -11,6 +11,7 @@
 
 mod cluster;
 mod operation;
+mod outage_writer;
 
 pub use crate::cluster::{SimulatedCluster, process_settings};
 pub use crate::operation::{parse_operation, steps_clock_beyond};

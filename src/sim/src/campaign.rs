@@ -369,10 +369,13 @@ impl CampaignSummary {
             *runs += u64::from(*count > 0);
         }
         self.measures.add(&result.measures);
-        self.measures.outages = match self.seeds {
-            1 => result.measures.outages.clone(),
-            _ => Vec::new(),
-        };
+        if self.seeds == 1 {
+            self.measures.outages = result.measures.outages.clone();
+            self.measures.recorded_outages = result.measures.recorded_outages.clone();
+        } else {
+            self.measures.outages.clear();
+            self.measures.recorded_outages.clear();
+        }
         let totals = RunTotals::of(&result.measures, result.elapsed);
         self.totals.insert(result.seed, totals);
         if self.worst_runs.is_empty() {

@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::MessageCounts;
 use crate::observer::Observer;
-use crate::outages::{OutageComparison, OutageScore};
+use crate::outages::{LONG, OutageComparison, OutageScore};
 
 /// The measured values of one run or of many.
 ///
@@ -50,8 +50,14 @@ pub struct RunMetrics {
     pub never_served: Distribution,
     /// The tables and zones with groups that were not served all the time, by kind and id.
     pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
-    /// The outages that the drivers have recorded. Empty for several runs.
+    /// The outages, as `run` lists them: with the true times and partitions, and with the cause
+    /// that the driver has found. Empty for several runs.
     pub outages: Vec<Outage>,
+    /// Number of outages of more than a second, in all runs.
+    pub long_outages: u64,
+    /// The drivers' own estimates of the outages, as a real cluster would list them. Empty for
+    /// several runs.
+    pub recorded_outages: Vec<Outage>,
     /// How well the recorded outages of all runs agree with what the nodes served.
     pub outage_score: OutageScore,
     /// Time from the creation of a group until a node serves it.
@@ -153,6 +159,7 @@ impl RunMetrics {
             own.unserved_at_end = own.unserved_at_end.max(other.unserved_at_end);
             own.longest = own.longest.max(other.longest);
         }
+        self.long_outages += other.long_outages;
         self.outage_score.add(&other.outage_score);
         self.write_requests += other.write_requests;
         self.batches += other.batches;
@@ -234,7 +241,10 @@ impl MetricsCollector {
             .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
         self.metrics.without_majority = groups.count() as u64;
         self.metrics.traffic = cluster.message_counts();
-        (self.metrics.outages, self.metrics.outage_score) = self.outages.finish(cluster);
+        self.metrics.outages = self.outages.measured();
+        let is_long = |outage: &&Outage| outage.duration(cluster.now()) > LONG;
+        self.metrics.long_outages = self.metrics.outages.iter().filter(is_long).count() as u64;
+        (self.metrics.recorded_outages, self.metrics.outage_score) = self.outages.finish(cluster);
         self.metrics
     }
 

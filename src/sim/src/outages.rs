@@ -9,21 +9,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
-use leasehold_format::model::time::{ClusterTime, DurationExt};
-use leasehold_metadata::outages::{Outage, OutageCause, OutageDetector};
+use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::outages::{Outage, OutageCause};
 use leasehold_scenario::Action;
 
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
-use crate::cluster::serving::UnservedPeriod;
+use crate::cluster::process::SimulatedDriver;
 
-/// A period counts as long if a group was not served for more than this time.
-const LONG: Duration = Duration::from_secs(1);
+/// An outage counts as long if it has lasted for more than this time.
+pub(crate) const LONG: Duration = Duration::from_secs(1);
 
 /// How well the recorded outages of one run or of many agree with the truth.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OutageScore {
-    /// Number of periods in which a group was not served for more than a second.
+    /// Number of measured outages of more than a second. An outage that is still going on counts
+    /// only if a driver has had the time to record it.
     pub long_periods: u64,
     /// Number of those that a recorded outage overlaps.
     pub listed: u64,
@@ -104,7 +105,9 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         RestoreStore => &[StoreLostWrites, StoreUnavailable, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         DamageKey => &[StoreLostWrites, NoDriver],
-        CrashDriver | WrongStore | RestartDriver | PauseDriver | FreezeDriver => &[NoDriver],
+        CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
+        // The clock of a frozen driver is behind afterwards.
+        FreezeDriver => &[NoDriver, OutageCause::WrongClock],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],
@@ -117,10 +120,29 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct OutageComparison {
     recorded: BTreeMap<u64, Outage>,
-    periods: Vec<UnservedPeriod>,
+    measured: BTreeMap<u64, Outage>,
+    /// The times in which any group was not served. Unlike the measured outages, they include
+    /// planned moves and the wait for a group's first server, which a driver may also record.
+    unserved: Vec<Period>,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
     operations: Option<ExecutedOperations>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Period {
+    from: ClusterTime,
+    /// `None` while it lasts.
+    to: Option<ClusterTime>,
+}
+
+impl Period {
+    fn of(outage: &Outage) -> Self {
+        Self {
+            from: outage.from,
+            to: outage.to,
+        }
+    }
 }
 
 /// The operations of a run.
@@ -134,16 +156,15 @@ struct ExecutedOperations {
 impl OutageComparison {
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         match event {
-            ClusterEvent::AllServed(period) => self.periods.push(*period),
-            // The wait for a group's first server need not be recorded, but may be.
+            ClusterEvent::Outage(record) => {
+                self.measured
+                    .insert(record.outage.number, record.outage.clone());
+            }
             ClusterEvent::ServingStarted(starts) => {
-                let waits = starts.iter().filter(|start| !start.was_served);
-                let longest = waits.map(|start| start.unserved_for).max();
-                self.periods.extend(longest.map(|wait| UnservedPeriod {
+                let longest = starts.iter().map(|start| start.unserved_for).max();
+                self.unserved.extend(longest.map(|wait| Period {
                     from: cluster.now() - wait,
                     to: Some(cluster.now()),
-                    groups: 0,
-                    longest: Duration::ZERO,
                 }));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
@@ -178,39 +199,26 @@ impl OutageComparison {
         }
     }
 
+    /// The measured outages, ascending by number.
+    pub(crate) fn measured(&self) -> Vec<Outage> {
+        self.measured.values().cloned().collect()
+    }
+
     /// The recorded outages, and their score.
     pub(crate) fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
         let scenario = cluster.scenario();
         let now = cluster.now().floor_millis();
-        let mut recorded: Vec<_> = self.recorded.into_values().collect();
-        // A running instance shows this too, if no driver is left to record it.
-        let is_unrecorded = cluster.serving().unserved_count() as u64 == cluster.group_count()
-            && recorded.iter().all(|outage| outage.to.is_some());
-        if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
-            let batch = &watched.update.batch;
-            let number = recorded.len() as u64 + 1;
-            let record = OutageDetector::preview(scenario.timings, scenario.rules(), batch, now);
-            recorded.extend(record.map(|record| Outage {
-                number,
-                ..record.outage
-            }));
-        }
-        // The last period is judged only if there was time to detect it.
+        let recorded: Vec<_> = self.recorded.into_values().collect();
+        self.unserved.extend(self.measured.values().map(Period::of));
         let detection = scenario.failures.detection + 2 * scenario.timings.lease_interval;
-        let present = cluster.serving().outage(cluster.now());
-        self.periods.extend(present.map(|period| {
-            if period.longest.floor_millis() > detection {
-                period
-            } else {
-                UnservedPeriod {
-                    longest: Duration::ZERO,
-                    ..period
-                }
-            }
-        }));
+        let has_active_driver = cluster.drivers().iter().any(SimulatedDriver::is_active);
+        let must_be_recorded = |outage: &&Outage| match outage.to {
+            Some(_) => outage.duration(now) > LONG,
+            None => has_active_driver && outage.duration(now) > detection.max(LONG),
+        };
         // Drivers read the times on their own clocks.
         let skew = scenario.timings.max_skew;
-        let overlap = |outage: &Outage, period: &UnservedPeriod| {
+        let overlap = |outage: &Outage, period: &Period| {
             let to = outage.to.unwrap_or(ClusterTime::MAX) + skew;
             let to = to.min(
                 period
@@ -223,7 +231,8 @@ impl OutageComparison {
             recorded: recorded.len() as u64,
             ..OutageScore::default()
         };
-        for period in self.periods.iter().filter(|period| period.longest > LONG) {
+        for measured in self.measured.values().filter(must_be_recorded) {
+            let period = &Period::of(measured);
             let overlaps = recorded
                 .iter()
                 .filter_map(|outage| Some((overlap(outage, period)?, outage.cause)));
@@ -250,7 +259,7 @@ impl OutageComparison {
             .map(|operations| operations.first_at)
             .or(healed_at);
         for outage in &recorded {
-            let mut periods = self.periods.iter();
+            let mut periods = self.unserved.iter();
             if !periods.any(|period| overlap(outage, period).is_some()) {
                 score.spurious += 1;
             }

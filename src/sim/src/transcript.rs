@@ -624,7 +624,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             Entry::at(Process::Node(*index), text).with_groups(&[offer.group])
         }
         ClusterEvent::OperationExecuted(_)
-        | ClusterEvent::AllServed(_)
+        | ClusterEvent::Outage(_)
         | ClusterEvent::Topology(..)
         | ClusterEvent::TermChanged(_)
         | ClusterEvent::LeasesApplied(..) => return None,
@@ -656,6 +656,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::RecordUnreadable(reason) => reason.clone(),
         DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
+        DriverEvent::UnstoredLeases(report) => report.clone(),
         DriverEvent::WaitingForLostLeases(wait) => wait.to_string(),
         DriverEvent::LatencyNearTakeover { latency, .. } => {
             format!(

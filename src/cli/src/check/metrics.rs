@@ -230,7 +230,7 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
         return paragraph(&describe_service_without_outage(measures));
     };
     let mut text = String::new();
-    let outages = measures.outage_score.long_periods;
+    let outages = measures.long_outages;
     if outages > 0 {
         let _ = writeln!(
             text,

@@ -1,5 +1,5 @@
-//! What `check` prints of the recorded outages: their list for one run, and how they compare with
-//! the truth.
+//! What `check` prints of the outages: their list for one run, and for several runs how well the
+//! drivers have recorded them.
 
 use std::fmt::Write;
 
@@ -18,22 +18,22 @@ const MAX_ROWS: usize = 10;
 pub(crate) fn to_text(summary: &CampaignSummary) -> String {
     let outages = &summary.measures.outages;
     let score = &summary.measures.outage_score;
-    if score.recorded + score.long_periods == 0 {
-        return String::new();
-    }
-    if summary.seeds > 1 {
+    if summary.seeds > 1 && score.recorded + score.long_periods > 0 {
         return format!(
             "\n{}\n{}",
             wrapped_text(&describe(score)),
             cause_table(score)
         );
     }
+    if outages.is_empty() {
+        return String::new();
+    }
     let since_start =
         |time: ClusterTime| format!("{:.1} s", (time - START_TIME).millis() as f64 / 1e3);
     let (shown, others) = outages.split_at(outages.len().min(MAX_ROWS));
     let end = START_TIME + summary.elapsed.floor_millis();
     let table = outage_table(shown, ("began", &since_start), end);
-    let text = format!("\nThe driver recorded these outages:\n{table}");
+    let text = format!("\nThe run had these outages:\n{table}");
     text + &more_in_json(others.len())
 }
 

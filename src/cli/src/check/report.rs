@@ -642,6 +642,7 @@ pub(crate) fn to_json(
         "first_misread_us": summary.measures.first_misread.map(Duration::micros),
         "measures": metrics::to_json(&summary.measures),
         "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
+        "recorded_outages": (summary.seeds == 1).then_some(&summary.measures.recorded_outages),
         "outage_score": outages::to_json(&summary.measures.outage_score),
         "expectations": info.expectations,
         "violation": found.map(|found| report_to_json(info, found)),

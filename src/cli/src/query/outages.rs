@@ -33,10 +33,11 @@ const MAX_TABLES: usize = 12;
 /// detected. The command queries the instance that runs on the data directory. If there is none, it
 /// reads the directory itself.
 ///
-/// The active driver records an outage when a lease has expired, or when a node reports that it did
-/// not serve. So after a crash, it takes a few seconds for the outage to appear. The driver infers
-/// the cause from what it has observed. A planned move of leases counts as an outage only if it
-/// takes more than a second.
+/// A simulation measures when the partitions were really not served. In a real cluster, the times
+/// are the estimate of the active driver. The driver records an outage when a lease has expired, or
+/// when a node reports that it did not serve, so after a crash that takes a few seconds. In both
+/// cases the driver infers the cause from what it has observed. A planned move of leases counts as
+/// an outage only if it takes more than a second.
 ///
 /// The store keeps the newest 10,000 outages, up to a total size of 16 MiB.
 #[derive(Debug, Args)]
@@ -253,6 +254,7 @@ mod tests {
             nodes: Vec::new(),
             cause: OutageCause::NodeLost,
             at_least: false,
+            is_measured: true,
             unserved: 0,
         });
         assert_eq!(

@@ -45,6 +45,20 @@ impl NodeId {
     pub fn halves(self) -> (u64, u64) {
         self.0.as_u64_pair()
     }
+
+    /// The id that a node takes when it gives up its leases and its process keeps running. Only the
+    /// low half is new, so that a driver can tell this from a restart.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_in_process(self, random: u64) -> Self {
+        Self::from_halves(self.halves().0, random)
+    }
+
+    /// Whether two ids are of the same process; see [`next_in_process`](Self::next_in_process).
+    #[doc(hidden)]
+    pub fn is_same_process(self, other: Self) -> bool {
+        self.halves().0 == other.halves().0
+    }
 }
 
 impl fmt::Display for NodeId {

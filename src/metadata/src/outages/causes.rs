@@ -33,7 +33,7 @@ pub(super) enum Symptom<'a> {
     MissedRenewal(&'a Incarnation),
     /// Their holder has long confirmed no renewal.
     Silent(&'a Incarnation),
-    /// The store has lost their leases.
+    /// Their holders had other leases than the store has.
     LostWrites,
     /// The previous driver has left them without an accepted lease.
     Inherited { has_offers: bool },
@@ -89,9 +89,9 @@ impl Evidence {
                 (stall_cause(holder), Some(holder))
             }
             Symptom::LostWrites => {
-                let text = "the nodes' leases ended, and the store had lost their last renewals";
+                let text = "the leases that the nodes had reported ended";
                 add_step(StepKind::LeaseExpired, text, None);
-                (OutageCause::StoreLostWrites, None)
+                (self.blame_lost_writes(from), None)
             }
             Symptom::Inherited { has_offers } => {
                 if has_offers {
@@ -128,7 +128,7 @@ impl Evidence {
         let mut cause = if lapse.concerns_holder(self, now) {
             self.blame_holder(lapse, from, &mut steps)
         } else if lapse.follows_lost_writes(self) {
-            OutageCause::StoreLostWrites
+            self.blame_lost_writes(from)
         } else {
             self.blame_driver(lapse.expiration, now, &mut steps)
         };
@@ -158,8 +158,18 @@ impl Evidence {
         }
     }
 
+    /// The cause of an outage from `from` on that looks as if the store had lost writes. Without a
+    /// proof it is unknown, because an operator would look for a restore that never happened.
+    fn blame_lost_writes(&self, from: ClusterTime) -> OutageCause {
+        if self.loss_proven_at >= Some(from - self.timings.lease_interval) {
+            OutageCause::StoreLostWrites
+        } else {
+            OutageCause::Unknown
+        }
+    }
+
     /// What has kept the driver from renewing leases with this expiration.
-    pub(super) fn blame_driver(
+    fn blame_driver(
         &self,
         expiration: ClusterTime,
         now: ClusterTime,
@@ -223,6 +233,13 @@ impl Evidence {
                 OutageCause::LeaseMoved
             }
         } else if let Some(time) = left_at.and(node.replaced_at) {
+            // A running process takes a new id only if the driver's clock is behind its own, for
+            // example after the driver was frozen.
+            if node.is_replaced_in_process {
+                let text = format!("{name} gave up its leases, because cluster time went back");
+                add_step(time, StepKind::WrongClock, text, Some(StepSetting::MaxSkew));
+                return OutageCause::WrongClock;
+            }
             let text = format!("{name} joined with a new id");
             add_step(time, StepKind::NodeRestarted, text, None);
             OutageCause::NodeRestarted

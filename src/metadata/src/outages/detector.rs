@@ -15,12 +15,12 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::{Assignments, Topology};
 
-use crate::catalog::rules::{Model, Rules};
+use crate::catalog::rules::Model;
 use crate::catalog::timings::Timings;
 use crate::outages::causes::Symptom;
 use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL};
 use crate::outages::gaps::{Gaps, SpanId};
-use crate::outages::lapses::{GroupState, Groups, Lapse, WatchedLeases, latest_expirations};
+use crate::outages::lapses::{Groups, Lapse, WatchedLeases, latest_expirations};
 use crate::outages::log::{OutageLog, StoredOutages};
 use crate::outages::outage::OutageRecord;
 use crate::outages::recovery::OpenOutage;
@@ -194,6 +194,7 @@ impl OutageDetector {
             && let Some(held_until) = report.leases.held_until
         {
             self.may_have_lost_leases = false;
+            self.evidence.record_proof_of_loss(now);
             self.lost_until = Some(held_until.time().min(now)).max(self.evidence.activated_at);
         }
         let id = report.node;
@@ -356,7 +357,7 @@ impl OutageDetector {
         let renewed_by = stored.unwrap_or_default() + timings.tick - timings.lease_interval;
         self.leases
             .set_batch(batch, written_at.unwrap_or(renewed_by));
-        // Nodes that know later expirations have received batches that the store has lost.
+        // Nodes that know later expirations may have received batches that the store has lost.
         let is_known = self.evidence.has_just_lost_writes(now);
         let is_lost = |reported: &ClusterTime| match stored {
             Some(stored) => stored < now.min(*reported),
@@ -404,8 +405,9 @@ impl OutageDetector {
 
     /// Records that the store has no batch at all, not even an empty one. If a node has reported
     /// leases, or does so later, the store has lost them. Call it after [`load`](Self::load).
-    pub fn record_missing_batch(&mut self) {
+    pub fn record_missing_batch(&mut self, now: ClusterTime) {
         if self.evidence.has_reported_leases() {
+            self.evidence.record_proof_of_loss(now);
             self.lost_until = self.evidence.reported_expiration();
         } else {
             self.may_have_lost_leases = true;
@@ -417,6 +419,7 @@ impl OutageDetector {
     /// [`load`](Self::load).
     pub fn record_earlier_generation(&mut self, now: ClusterTime) {
         if self.leases.batch().is_empty() {
+            self.evidence.record_proof_of_loss(now);
             self.lost_until = self.evidence.reported_expiration().or(Some(now));
         }
     }
@@ -559,28 +562,5 @@ impl OutageDetector {
             }
         }
         self.open.extend(split);
-    }
-
-    /// The outage of leases that have expired so long ago that an active driver would have reported
-    /// it. The caller numbers it.
-    pub fn preview(
-        timings: Timings,
-        rules: Rules,
-        batch: &LeaseBatch,
-        now: ClusterTime,
-    ) -> Option<OutageRecord> {
-        let assignments = &Assignments::new();
-        let state = &|_| GroupState::Other;
-        let mut detector = Self::new(timings);
-        detector.evidence.rules = rules;
-        detector.leases.set_batch(batch, ClusterTime::ZERO);
-        let time = now - 2 * timings.tick;
-        detector.find_expired(time, Groups { assignments, state });
-        detector.publish(time);
-        let records = detector.open.into_values().map(|outage| outage.record);
-        Some(OutageRecord {
-            is_preview: true,
-            ..records.max_by_key(|record| record.outage.partitions)?
-        })
     }
 }

@@ -71,6 +71,8 @@ pub(super) struct NodeEvidence {
     joined_at: ClusterTime,
     /// When another incarnation took its place.
     pub replaced_at: Option<ClusterTime>,
+    /// Whether that incarnation runs in the same process, so that the node has not restarted.
+    pub is_replaced_in_process: bool,
     /// When its clock was last found wrong.
     pub wrong_clock_at: Option<ClusterTime>,
     /// When the driver last found it stalled.
@@ -153,8 +155,11 @@ pub struct Evidence {
     pub detection: Option<Duration>,
     /// Whether the batches are those of a dump. Nothing is known of the nodes then.
     pub(super) is_dump: bool,
-    /// When the store was last found to have lost writes.
+    /// When the store last seemed to have lost writes.
     pub(super) writes_lost_at: Option<ClusterTime>,
+    /// When the store itself has last shown such a loss. The reports of nodes prove none: they
+    /// also differ from the stored leases after a driver's clock went back.
+    pub(super) loss_proven_at: Option<ClusterTime>,
     pub(super) activated_at: Option<ClusterTime>,
     nodes: BTreeMap<NodeId, NodeEvidence>,
     /// The last id of each name that has left the topology.
@@ -171,6 +176,7 @@ impl Evidence {
             detection: None,
             is_dump: false,
             writes_lost_at: None,
+            loss_proven_at: None,
             activated_at: None,
             nodes: BTreeMap::new(),
             absent: BTreeMap::new(),
@@ -291,7 +297,9 @@ impl Evidence {
         }
         for node in new.nodes() {
             if let Some(previous) = self.absent.remove(&node.name).filter(|id| *id != node.id) {
-                self.node_mut(previous).replaced_at = Some(now);
+                let replaced = self.node_mut(previous);
+                replaced.replaced_at = Some(now);
+                replaced.is_replaced_in_process = previous.is_same_process(node.id);
             }
             let known = self.node_mut(node.id);
             if !known.is_up {
@@ -328,7 +336,12 @@ impl Evidence {
         self.node_mut(node).stalled_at = Some(now);
     }
 
-    /// Records that the store has lost writes.
+    /// Records that the store lacks something that it is known to have had.
+    pub fn record_proof_of_loss(&mut self, now: ClusterTime) {
+        self.loss_proven_at = Some(now);
+    }
+
+    /// Records that the store has probably lost writes.
     pub fn record_lost_writes(&mut self, now: ClusterTime) {
         self.writes_lost_at = Some(now);
     }

@@ -2,7 +2,8 @@
 //!
 //! The active driver records them from what it can observe: the stored leases, the reports of
 //! nodes, and the replies of the store. An import records them from the batches of a dump, with the
-//! same code.
+//! same code. Both can only estimate the times. A simulation measures them instead, and takes only
+//! the explanation from its drivers.
 //!
 //! [`OutageDetector`] connects these parts:
 //!
@@ -31,5 +32,5 @@ pub use crate::outages::evidence::{DriverState, Evidence};
 pub use crate::outages::lapses::{GroupState, Groups};
 pub use crate::outages::log::{OutageLog, OutageWrite, StoredOutages};
 pub use crate::outages::outage::{
-    MAX_PLANNED_MOVE, Outage, OutageCause, OutageProgress, OutageRecord, OutageStep,
+    MAX_PLANNED_MOVE, Outage, OutageCause, OutageProgress, OutageRecord, OutageStep, StepKind,
 };

@@ -38,6 +38,10 @@ pub struct Outage {
     pub cause: OutageCause,
     /// Whether the outage may have lasted longer than is known.
     pub at_least: bool,
+    /// Whether a simulation has measured the times and the partitions. Otherwise they are the
+    /// estimate of a driver, or of an import.
+    #[serde(default)]
+    pub is_measured: bool,
 }
 
 impl Outage {
@@ -82,7 +86,8 @@ macro_rules! causes {
 causes! {
     /// A leaseholder left the cluster: it crashed, was paused or was cut off.
     NodeLost "node-lost",
-    /// A leaseholder started again. The leases of its previous process had to expire.
+    /// The process of a leaseholder started again. The leases of its previous process had to
+    /// expire.
     NodeRestarted "node-restarted",
     /// A leaseholder was shut down. Its leases moved to other nodes when they had expired.
     NodeStopped "node-stopped",
@@ -127,6 +132,7 @@ impl fmt::Display for OutageCause {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[allow(missing_docs)] // The text of a step describes it.
 pub enum StepKind {
+    ServingStopped,
     LastRenewal,
     LastReport,
     NodeLeft,
@@ -178,9 +184,6 @@ pub struct OutageRecord {
     pub timeline: Vec<OutageStep>,
     /// Whether it was found in the batches of a dump, without the observations of a driver.
     pub is_imported: bool,
-    /// Whether no driver has seen it yet. The next active driver finds its cause.
-    #[serde(default)]
-    pub is_preview: bool,
     /// The partitions. They are stored in a format of their own.
     #[serde(skip)]
     pub groups: Arc<GroupSet>,
@@ -188,7 +191,7 @@ pub struct OutageRecord {
 
 impl OutageRecord {
     /// An outage without a number, times or groups.
-    pub(super) fn new(cause: OutageCause) -> Self {
+    pub fn new(cause: OutageCause) -> Self {
         Self {
             outage: Outage {
                 number: 0,
@@ -199,10 +202,10 @@ impl OutageRecord {
                 nodes: Vec::new(),
                 cause,
                 at_least: false,
+                is_measured: false,
             },
             timeline: Vec::new(),
             is_imported: false,
-            is_preview: false,
             groups: Arc::default(),
         }
     }
@@ -211,8 +214,24 @@ impl OutageRecord {
     pub fn explanation(&self) -> String {
         use OutageCause::*;
         let Outage {
-            cause, at_least, ..
+            cause,
+            at_least,
+            is_measured,
+            ..
         } = self.outage;
+        if is_measured {
+            let description = match cause {
+                Unknown => {
+                    "The driver has found no cause. It notices most outages only when a lease has expired, and it \
+                     can miss short ones."
+                }
+                _ => cause.description(),
+            };
+            return format!(
+                "{description} The simulation has measured when the partitions were not served. The other steps are \
+                 what the driver has observed."
+            );
+        }
         let limits = match cause {
             NodeLost | NodeRestarted | OfferUnanswered | NoReplica if self.is_imported => {
                 "A dump does not show when the node went down, or whether it crashed or was shut down. It may \
@@ -234,7 +253,7 @@ impl OutageRecord {
             }
             _ if at_least => "The holder may have stopped serving before its leases expired.",
             NodeLost | NodeRestarted => {
-                "The start is estimated from the last report of the node. A node that was only cut off served until \
+                "The outage counts from the last report of the node. A node that was only cut off served until \
                  its leases expired."
             }
             _ => "",
@@ -243,7 +262,7 @@ impl OutageRecord {
             "Ignite's nodes stop serving one maximum clock skew before their leases expire. The skew is taken from the \
              cluster's configuration, or is 500 ms if the import has found none."
         } else {
-            ""
+            "The times are the driver's estimate, from its leases and from the reports of its nodes."
         };
         let sentences = [cause.description(), limits, assumption];
         let sentences: Vec<_> = sentences
@@ -265,7 +284,7 @@ impl OutageRecord {
     }
 
     /// Adds a step, unless the timeline has one of its kind.
-    pub(super) fn add_step(&mut self, step: OutageStep) {
+    pub fn add_step(&mut self, step: OutageStep) {
         if self.time_of(step.step).is_none() {
             let index = self
                 .timeline

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::time::ClusterTime;
 
 use crate::outages::causes::{Diagnosis, StepSetting};
@@ -24,7 +24,7 @@ pub(super) struct Recovery {
     /// The start of the latest offer.
     offered_at: Option<ClusterTime>,
     obstacle: Option<OutageCause>,
-    /// A lost holder that has got an offer under a new id.
+    /// A lost holder whose next process has got an offer.
     restarted: Option<NodeName>,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct OpenOutage {
     pub record: OutageRecord,
     /// Whether nothing can change until the leases or the assignments do.
     pub is_idle: bool,
-    /// The holders that its groups had.
-    holders: BTreeSet<NodeId>,
+    /// The holders that its groups had, as far as this driver has seen them.
+    holders: BTreeSet<Incarnation>,
     /// When the last of its groups lost its server.
     last_lapse: ClusterTime,
     obstacle: Option<Obstacle>,
@@ -62,27 +62,18 @@ impl OpenOutage {
         }
     }
 
-    /// Continues a stored outage. If it was stored while no driver was active, its cause is found
-    /// now.
-    pub(super) fn resume(record: OutageRecord, evidence: &Evidence, now: ClusterTime) -> Self {
-        let mut outage = Self::new(record);
-        let record = &mut outage.record;
-        let mut steps = Vec::new();
-        if record.is_preview && evidence.was_driver_hindered(outage.last_lapse, now) {
-            record.outage.cause = evidence.blame_driver(outage.last_lapse, now, &mut steps);
-        }
-        record.is_preview = false;
-        steps.push(evidence.activation_step(now));
-        for step in steps {
-            record.add_step(step);
-        }
-        outage
+    /// Continues a stored outage. If a simulation has measured its start, its end is still only an
+    /// estimate.
+    pub(super) fn resume(mut record: OutageRecord, evidence: &Evidence, now: ClusterTime) -> Self {
+        record.outage.is_measured = false;
+        record.add_step(evidence.activation_step(now));
+        Self::new(record)
     }
 
     /// Whether a loss belongs to the same incident: it has the same cause, at about the same time.
     pub(super) fn is_similar(&self, diagnosis: &Diagnosis, evidence: &Evidence) -> bool {
         let holder = diagnosis.holder.as_ref();
-        let is_same_holder = holder.is_some_and(|holder| self.holders.contains(&holder.id));
+        let is_same_holder = holder.is_some_and(|holder| self.holders.contains(holder));
         let max_distance = match diagnosis.cause {
             OutageCause::NodeLost if is_same_holder => max_spread_of_lapses(evidence),
             // Each planned move has its own time limit.
@@ -106,7 +97,7 @@ impl OpenOutage {
             self.record.add_step(step);
         }
         if let Some(holder) = diagnosis.holder {
-            self.holders.insert(holder.id);
+            self.holders.insert(holder.clone());
             let nodes = &mut self.record.outage.nodes;
             if let Err(index) = nodes.binary_search(&holder.name) {
                 nodes.insert(index, holder.name);
@@ -156,8 +147,7 @@ impl OpenOutage {
     ) -> Recovery {
         let mut found = Recovery::default();
         let horizon = now + evidence.early_stop();
-        let outage = &self.record.outage;
-        let is_node_lost = outage.cause == OutageCause::NodeLost && !self.holders.is_empty();
+        let is_node_lost = self.record.outage.cause == OutageCause::NodeLost;
         for group in span.waiting.iter() {
             if let Some(row) = leases.batch().get(group) {
                 let (id, name) = leases.batch().dictionary().node(row.holder());
@@ -170,7 +160,7 @@ impl OpenOutage {
                     found.ended.push(group);
                     continue;
                 }
-                if is_node_lost && !self.holders.contains(&id) && outage.nodes.contains(name) {
+                if is_node_lost && self.has_restarted(name, id) {
                     found.restarted = Some(name.clone());
                 }
             }
@@ -187,6 +177,12 @@ impl OpenOutage {
             }
         }
         found
+    }
+
+    /// Whether a node is a lost holder that now runs in another process, under this id.
+    fn has_restarted(&self, name: &NodeName, id: NodeId) -> bool {
+        let mut earlier = self.holders.iter().filter(|holder| holder.name == *name);
+        earlier.clone().next().is_some() && earlier.all(|holder| !holder.id.is_same_process(id))
     }
 
     /// Adds the steps of a recovery to the timeline. The ended groups must still wait in `span`.
@@ -220,7 +216,10 @@ impl OpenOutage {
         if let (Some(expiration), None) = (expired_at, first_offer) {
             let time = expiration + evidence.timings.max_skew;
             // A prepared successor gets no offer.
-            let has_successor = !found.new_holders.is_subset(&self.holders);
+            let has_successor = found
+                .new_holders
+                .iter()
+                .any(|id| self.holders.iter().all(|old| old.id != *id));
             if found.offered_at.is_some() || (has_successor && now >= time) {
                 let text = "leases expired on every clock";
                 let setting = Some(StepSetting::MaxSkew);
@@ -286,8 +285,8 @@ impl OpenOutage {
         }
         let expirations = latest_expirations(leases.batch());
         self.holders.iter().any(|holder| {
-            evidence.node(*holder).has_stopped_reporting(now)
-                && expirations.get(holder) >= Some(&now)
+            evidence.node(holder.id).has_stopped_reporting(now)
+                && expirations.get(&holder.id) >= Some(&now)
         })
     }
 

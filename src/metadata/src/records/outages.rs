@@ -180,17 +180,41 @@ fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> 
     operations
 }
 
-/// Stores the outages of an import.
+/// Stores outages and the progress without conditions, for a store on which no driver records
+/// outages: that of an import or of a simulation. May block.
+///
+/// # Errors
+/// If the store can't be written.
+pub fn overwrite(
+    store: &dyn Metastorage,
+    records: &[Arc<OutageRecord>],
+    progress: OutageProgress,
+) -> Result<(), StoreError> {
+    let mut rest = records;
+    loop {
+        let (page, later) = rest.split_at(rest.len().min(PAGE_SIZE));
+        store.invoke(Transaction {
+            success: write_operations(page, progress),
+            ..Transaction::default()
+        })?;
+        if later.is_empty() {
+            return Ok(());
+        }
+        rest = later;
+    }
+}
+
+/// Stores the outages of an import, and keeps the newest of them. May block.
+///
+/// # Errors
+/// If the store can't be read or written.
 pub fn write_all(
     store: &dyn Metastorage,
     records: &[Arc<OutageRecord>],
     progress: OutageProgress,
 ) -> Result<(), StoreError> {
-    for records in records.chunks(PAGE_SIZE) {
-        store.invoke(Transaction {
-            success: write_operations(records, progress),
-            ..Transaction::default()
-        })?;
+    if !records.is_empty() {
+        overwrite(store, records, progress)?;
     }
     prune(store, FixedLimits::default().kept_outages).map(drop)
 }
@@ -259,28 +283,6 @@ pub(super) fn write(
     ))
 }
 
-/// Stores an open outage in place of a simulated driver. The version of the log stays, so that no
-/// driver notices the write. It does nothing if a driver writes at the same moment. May block.
-///
-/// # Errors
-/// If the store can't be read or written.
-pub fn write_unversioned(
-    store: &dyn Metastorage,
-    record: Arc<OutageRecord>,
-    progress: OutageProgress,
-) -> Result<(), StoreError> {
-    let version = version_of(store.get(LAST_KEY, None)?.as_ref());
-    let request = OutageWrite {
-        previous_version: version,
-        records: vec![record],
-        progress: OutageProgress {
-            version,
-            ..progress
-        },
-    };
-    write(store, &[], &request).map(drop)
-}
-
 /// Reads the stored outages, unless the log has the expected version.
 pub(super) fn read_if_changed(
     store: &dyn Metastorage,
@@ -293,8 +295,11 @@ pub(super) fn read_if_changed(
 }
 
 /// Deletes the oldest ended outages above the limits of their number and their size. Returns the
-/// store's revision.
-pub(super) fn prune(store: &dyn Metastorage, kept: usize) -> Result<u64, StoreError> {
+/// store's revision. May block.
+///
+/// # Errors
+/// If the store can't be read or written.
+pub fn prune(store: &dyn Metastorage, kept: usize) -> Result<u64, StoreError> {
     let (mut count, mut bytes, mut surplus) = (0, 0, Vec::new());
     scan_ended::<StoreError>(store, |entry| {
         count += 1;
@@ -534,11 +539,11 @@ mod tests {
                 nodes: vec!["a".into()],
                 cause: OutageCause::NodeLost,
                 at_least: false,
+                is_measured: false,
                 unserved: 0,
             },
             timeline: Vec::new(),
             is_imported: false,
-            is_preview: false,
             groups: Arc::new(groups),
         }
     }
@@ -613,13 +618,12 @@ mod tests {
     }
 
     #[test]
-    fn unversioned_write_does_not_open_an_outage_again() {
+    fn outage_that_is_stored_as_ended_is_not_listed_as_open() {
         let store = MemoryStore::new();
         assert!(is_stored(&store, 1, 1, Some(2_000)));
+        assert!(is_stored(&store, 2, 1, None));
+        assert_eq!(read_stored(&store).unwrap().open, []);
         let open = Arc::new(record(1, None, GroupSet::default()));
-        write_unversioned(&store, open.clone(), OutageProgress::default()).unwrap();
-        let stored = read_stored(&store).unwrap();
-        assert_eq!((stored.progress.version, stored.open.len()), (1, 0));
         let listed = list(&store, &OutageFilter::default(), &[open]).unwrap();
         assert_eq!(listed.outages[0].to, Some(ClusterTime::from_millis(2_000)));
     }

@@ -184,7 +184,8 @@ fn leases_of_a_lost_takeover_end_at_the_next_batch() {
     }
     driver.store(20_000, &old);
     driver.tick(20_500);
-    assert_eq!(driver.outages(), [(StoreLostWrites, 2, 20_000, None)]);
+    // Only the reports suggest a loss, and they are no proof.
+    assert_eq!(driver.outages(), [(OutageCause::Unknown, 2, 20_000, None)]);
 }
 
 #[test]
@@ -196,7 +197,7 @@ fn missing_batch_shows_lost_writes_and_an_empty_one_does_not() {
             .detector
             .load(&LeaseBatch::default(), None, time_ms(16_000));
         if is_missing {
-            driver.detector.record_missing_batch();
+            driver.detector.record_missing_batch(time_ms(16_000));
         }
         driver.tick(16_500);
         let expected = is_missing.then_some((StoreLostWrites, 2, 15_000, None));
@@ -222,7 +223,7 @@ fn a_store_without_a_batch_has_lost_writes_only_if_a_node_knows_leases() {
             .evidence
             .record_applied(node(1).id, &leases, time_ms(20_000));
         detector.load(&LeaseBatch::default(), None, time_ms(20_000));
-        detector.record_missing_batch();
+        detector.record_missing_batch(time_ms(20_000));
         detector.record_inherited_outage(&driver.assignments, time_ms(20_000));
         driver.tick(20_500);
         let causes: Vec<_> = driver.outages().iter().map(|(cause, ..)| *cause).collect();
@@ -237,7 +238,7 @@ fn late_report_of_held_leases_shows_lost_writes_until_a_lease_is_accepted() {
         driver
             .detector
             .load(&LeaseBatch::default(), None, time_ms(0));
-        driver.detector.record_missing_batch();
+        driver.detector.record_missing_batch(time_ms(0));
         driver.store(1_000, &[]);
         if are_tables_new {
             let assignments = std::mem::take(&mut driver.assignments);

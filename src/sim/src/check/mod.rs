@@ -317,6 +317,7 @@ impl Checker {
         self.tracker_log.on_writes_lost(cluster);
         self.commands.on_writes_lost(store)?;
         self.replicas.on_writes_lost();
+        self.outage_log.on_writes_lost();
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::group_map::GroupMap;
-use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::ids::{GroupId, NodeName};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{OutageCause, OutageRecord};
 use leasehold_metadata::records::LEASE_PREFIX;
@@ -67,6 +67,8 @@ pub(crate) struct OutageLogCheck {
     /// Whether the active driver has begun on such a store, and may take the cluster for a new
     /// one.
     may_seem_new: bool,
+    /// Whether a fault has made the store lose any acknowledged write.
+    has_lost_writes: bool,
     /// Whether a fault has deleted or damaged stored outages.
     is_damaged: bool,
     /// Whether the times of drivers can't be compared with true time.
@@ -297,6 +299,10 @@ impl OutageLogCheck {
         self.expected.clear();
     }
 
+    pub(crate) fn on_writes_lost(&mut self) {
+        self.has_lost_writes = true;
+    }
+
     pub(crate) fn on_values_lost(&mut self, keys: &[Bytes]) {
         self.is_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
         self.may_lack_leases |= keys.iter().any(|key| key.starts_with(LEASE_PREFIX));
@@ -344,12 +350,42 @@ impl OutageLogCheck {
                     at: cluster.now(),
                     record: record.clone(),
                 });
+            self.check_cause(cluster, &record, fault_model)?;
             if record.outage.to.is_some() {
                 counts.count(Invariant::OutagesRecorded);
                 self.check_ended(cluster, &record, fault_model)?;
             }
         }
         Ok(())
+    }
+
+    /// Checks that an outage is not blamed on lost writes or on a restart that did not happen.
+    /// These two causes send an operator to look for a failure, so `unknown` would be better.
+    fn check_cause(
+        &self,
+        cluster: &Cluster,
+        record: &OutageRecord,
+        fault_model: &FaultModel,
+    ) -> CheckResult {
+        let outage = &record.outage;
+        let earliest_restart = if self.may_time_lag {
+            ClusterTime::ZERO
+        } else {
+            outage.from - fault_model.budgets.recovery
+        };
+        let has_restarted = |name: &NodeName| {
+            let node = cluster.node(name);
+            node.is_some_and(|node| node.restarted_at >= Some(earliest_restart))
+        };
+        let truth = match outage.cause {
+            OutageCause::StoreLostWrites if !self.has_lost_writes => "the store has lost no write",
+            OutageCause::NodeRestarted if !outage.nodes.iter().any(has_restarted) => {
+                "none of its nodes has restarted"
+            }
+            _ => return Ok(()),
+        };
+        let listed = format!("outage {} has the cause {}", outage.number, outage.cause);
+        check_failed(Invariant::OutagesRecorded, None, listed, truth)
     }
 
     /// Checks that each partition of an ended outage was not served, and that the outage is not

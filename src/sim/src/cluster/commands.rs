@@ -185,9 +185,8 @@ impl Cluster {
         for group in dropped.iter() {
             self.leaders.remove(*group);
         }
-        if let Some(outage) = self.serving.remove(&dropped, self.ctx.now) {
-            self.ctx.emit(ClusterEvent::AllServed(outage));
-        }
+        self.serving.remove(&dropped, self.ctx.now);
+        self.report_outages();
         self.serving
             .add(new.tables().groups_not_in(Some(old.tables())), self.ctx.now);
         for change in CatalogChange::between(&old, &new) {

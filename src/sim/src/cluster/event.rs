@@ -19,6 +19,7 @@ use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId};
 use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
@@ -28,7 +29,7 @@ use leasehold_sketch::statistics::KeySnapshot;
 use serde_json::{Map, Value};
 
 use crate::cluster::queue::TraceHash;
-use crate::cluster::serving::{Guard, ServingStart, UnservedPeriod};
+use crate::cluster::serving::{Guard, ServingStart};
 
 /// An event in the queue. `index` is that of a node or driver, from 0.
 ///
@@ -532,8 +533,8 @@ pub enum ClusterEvent {
     Answered(CommandId, Answer),
     /// Nodes serve groups that no node served before this event.
     ServingStarted(Vec<ServingStart>),
-    /// All groups are served again that had been served before.
-    AllServed(UnservedPeriod),
+    /// A [measured outage](crate::cluster::outages) has begun, changed or ended.
+    Outage(Arc<OutageRecord>),
     /// A connection of this node was closed.
     Disconnected(NodeName, CloseReason),
     /// A message was lost.

@@ -29,8 +29,12 @@ impl Cluster {
         if self.progress.crashed.remove(&self.nodes[index].name) {
             self.progress_changes += 1;
         }
-        let id = self.ctx.draw_node_id();
+        let mut id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
+        match node.given_up_id.take() {
+            Some(previous) => id = previous.next_in_process(id.halves().1),
+            None => node.restarted_at = Some(self.ctx.now),
+        }
         let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
         if !node.uses_push() {
             node.join(&mut self.ctx, id);

@@ -20,7 +20,8 @@
 //!   from the store;
 //! * `leaders`: the leaders of the groups;
 //! * `voters`: the nodes that run the store and the drivers, as in Ignite;
-//! * `clients`: requests to the leaseholders.
+//! * `clients`: requests to the leaseholders;
+//! * [`serving`] and [`outages`]: what the nodes really serve, and the outages that follow from it.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`],
 //! whose methods are here and in seven more files: `routing` (messages between components),
@@ -40,6 +41,7 @@ mod lifecycle;
 mod mistakes;
 pub(crate) mod network;
 pub mod operations;
+pub mod outages;
 mod packets;
 pub mod process;
 pub(crate) mod queue;
@@ -67,6 +69,7 @@ use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::CommandId;
 use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::outages::StoredOutages;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
@@ -362,8 +365,12 @@ impl Cluster {
             }
             let mut new = self.ctx.outputs.iter().skip(previous);
             let needs_action = new.any(|output| match output {
-                // The caller may want to see the state right after an operation.
-                ClusterOutput::Event(event) => matches!(event, ClusterEvent::OperationExecuted(_)),
+                // The caller may want to see the state right after an operation, and at the start
+                // and the end of an outage.
+                ClusterOutput::Event(event) => matches!(
+                    event,
+                    ClusterEvent::OperationExecuted(_) | ClusterEvent::Outage(_)
+                ),
                 _ => true,
             });
             if needs_action || self.next_at().is_none_or(|next| next > time) {
@@ -371,6 +378,13 @@ impl Cluster {
             }
         }
         std::mem::take(&mut self.ctx.outputs)
+    }
+
+    /// Continues the outages that were stored before the start. Call it before
+    /// [`on_stored_leases`](Self::on_stored_leases).
+    pub fn on_stored_outages(&mut self, stored: StoredOutages) {
+        let exists = |group| self.catalog.contains(group);
+        self.serving.outages.resume(stored, exists);
     }
 
     /// Takes note of the leases that were stored before the start. If one has expired, no node has
@@ -545,6 +559,8 @@ impl Cluster {
             self.update_serving();
         } else if has_changes {
             self.update_serving_of_changed_nodes();
+        } else if self.serving.add_due_groups_to_outages(self.ctx.now) {
+            self.report_outages();
         }
     }
 
@@ -582,13 +598,32 @@ impl Cluster {
             let node = self.nodes.get(index);
             node.is_some_and(|node| node.expects_renewal(group, &self.catalog))
         };
-        let (starts, ended) = self.serving.update(now, nodes, exists, expects_renewal);
+        let starts = self.serving.update(now, nodes, exists, expects_renewal);
         if !starts.is_empty() {
             self.ctx.emit(ClusterEvent::ServingStarted(starts));
         }
-        if let Some(outage) = ended {
-            self.ctx.emit(ClusterEvent::AllServed(outage));
+        self.report_outages();
+    }
+
+    /// Reports the outages that have begun, changed or ended.
+    fn report_outages(&mut self) {
+        if self.serving.outages.is_any_open() && self.have_leases_expired_without_driver() {
+            self.serving.outages.blame_missing_driver();
         }
+        let name_of = |index| Some(self.nodes.get(usize::from(index))?.name.clone());
+        for record in self.serving.outages.take_changes(self.ctx.now, name_of) {
+            self.ctx.emit(ClusterEvent::Outage(record));
+        }
+    }
+
+    fn have_leases_expired_without_driver(&self) -> bool {
+        let is_away =
+            |driver: &SimulatedDriver| driver.running.is_none() || driver.mailbox.is_paused();
+        let has_expired = |watched: &WatchedBatch| {
+            let mut expirations = watched.update.batch.expirations();
+            expirations.any(|expiration| expiration.time() <= self.now())
+        };
+        self.drivers.iter().all(is_away) && self.watched_batch().is_some_and(has_expired)
     }
 
     /// Whether the process that an event is for has not restarted since the event was queued.
@@ -790,6 +825,28 @@ impl Cluster {
     /// Role of each driver; `None` for a driver that is down.
     pub fn driver_roles(&self) -> impl Iterator<Item = Option<Role>> {
         self.drivers.iter().map(SimulatedDriver::role)
+    }
+
+    /// Whether a driver is paused or frozen.
+    pub fn is_driver_paused(&self, index: usize) -> bool {
+        let driver = self.drivers.get(index);
+        driver.is_some_and(|driver| driver.mailbox.is_paused())
+    }
+
+    /// Whether a fault of the network keeps a process from its work: a driver can't talk to the
+    /// store, or a node can't talk to the driver or to the store that sends it its leases.
+    pub fn is_cut_off(&self, process: Process) -> bool {
+        let is_cut =
+            |other| self.network.is_cut(process, other) || self.network.is_cut(other, process);
+        match process {
+            Process::Node(_) => {
+                let watches_store = self.scenario().world_rules().nodes_watch_store;
+                is_cut(Process::Driver(self.writing_driver))
+                    || (watches_store && is_cut(Process::Store))
+            }
+            Process::Driver(_) => is_cut(Process::Store),
+            Process::Store => false,
+        }
     }
 
     /// Number of groups without a live replica, as the active driver counts them.

@@ -181,6 +181,7 @@ impl Cluster {
         let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
         let outputs = node.take_outputs();
         let has_failed = node.failure().is_some();
+        let given_up_id = node.end().is_none().then(|| node.incarnation().id);
         self.set_node_timer(index, monotonic.time_of(next_at, self.ctx.now));
         for (driver, id) in opened {
             self.step_driver(driver, DriverInput::Connected(id, None));
@@ -193,6 +194,7 @@ impl Cluster {
         } else if has_failed {
             self.stop_node(index);
             self.nodes[index].has_failed = true;
+            self.nodes[index].given_up_id = given_up_id;
             self.ctx.schedule(self.ctx.now, Event::NodeUp(index));
         }
     }

@@ -130,8 +130,26 @@ impl Cluster {
                         self.drivers[index].schedule_tick_after(&mut self.ctx, Duration::ZERO);
                     }
                 }
+                self.explain_outages(index, &event);
                 self.ctx.emit(ClusterEvent::Driver(index, event));
             }
+        }
+    }
+
+    /// Passes what a driver records of outages to the measured ones.
+    fn explain_outages(&mut self, index: usize, event: &DriverEvent) {
+        let now = self.ctx.now;
+        let outages = &mut self.serving.outages;
+        match event {
+            DriverEvent::Active { .. } => outages.on_active_driver(index),
+            DriverEvent::Outage(estimate) => {
+                let driver_time = self.drivers[index].cluster_time(now).unwrap_or(now);
+                let ahead = driver_time.signed_duration_since(now);
+                for record in outages.on_estimate(index, estimate.clone(), ahead, now) {
+                    self.ctx.emit(ClusterEvent::Outage(record));
+                }
+            }
+            _ => {}
         }
     }
 

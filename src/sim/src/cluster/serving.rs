@@ -6,11 +6,13 @@ use std::time::Duration;
 use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
 use leasehold_format::model::diff::{HeldLease, HolderChanges, LeaseChanges, diff};
 use leasehold_format::model::group_map::GroupMap;
-use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::outages::MAX_PLANNED_MOVE;
+
+use crate::cluster::outages::MeasuredOutages;
 
 /// What a client gets from a node that serves its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,8 +38,6 @@ pub struct ServingState {
     /// Groups that had a valid lease when the cluster was started, by the expiration of that
     /// lease.
     resumed: BTreeMap<ClusterTime, Vec<GroupId>>,
-    /// Number of unserved groups that a node has served before.
-    interrupted: usize,
     /// Number of times that a lease has expired on the clock of a running holder that expected its
     /// renewal.
     expiries: u64,
@@ -45,11 +45,10 @@ pub struct ServingState {
     first_all_served_at: Option<ClusterTime>,
     /// Cluster time of the last update.
     updated_at: ClusterTime,
-    /// The present outage, if there is one. `longest` does not include groups that are still
-    /// unserved.
-    outage: Option<UnservedPeriod>,
-    /// Groups that were unserved during the present outage.
-    affected: GroupSet,
+    /// The outages that the unserved groups are in.
+    pub(crate) outages: MeasuredOutages,
+    /// Groups that have just lost their server, by the time after which that counts as an outage.
+    outage_due_after: BTreeMap<ClusterTime, Vec<GroupId>>,
     /// Until this cluster time, no node's clock passes the expiration of a lease.
     unexpired_until: ClusterTime,
     /// By how much a message can move the hybrid clock of a node.
@@ -65,6 +64,18 @@ pub struct Unserved {
     pub was_served: bool,
     /// The node that has served it last, if one has since the cluster was started.
     pub last_server: Option<LastServer>,
+}
+
+impl Unserved {
+    /// The time after which this is an outage. A planned move may take a second. And a renewal that
+    /// arrives at the instant of the expiration is in time.
+    fn outage_after(&self) -> ClusterTime {
+        if self.last_server.is_some_and(|server| server.is_planned) {
+            self.since + MAX_PLANNED_MOVE
+        } else {
+            self.since
+        }
+    }
 }
 
 /// A node that has stopped serving a group.
@@ -88,19 +99,6 @@ pub struct ServingStart {
     pub was_served: bool,
     /// As in [`Unserved`].
     pub last_server: Option<LastServer>,
-}
-
-/// A period in which at least one group was unserved that had been served before.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct UnservedPeriod {
-    /// When the first group lost its server.
-    pub from: ClusterTime,
-    /// When all groups were served again; `None` while the outage lasts.
-    pub to: Option<ClusterTime>,
-    /// Number of groups that were unserved for some time.
-    pub groups: usize,
-    /// The longest time without a server of one group.
-    pub longest: Duration,
 }
 
 /// The leases from which a node decides now what it serves.
@@ -198,6 +196,24 @@ impl KnownLeases {
             expiration(node.batch, group)
                 .is_some_and(|new| Some(new) < expiration(&self.batch, group))
         })
+    }
+
+    fn served_count(&self) -> u64 {
+        let is_served = |holder: NodeId, expiration: HybridTimestamp| {
+            Some(holder) == self.id && expiration.time() > self.physical()
+        };
+        let mut count = 0;
+        for (holder, counts) in self.batch.holders_on_common() {
+            if is_served(holder, self.batch.common_expiration()) {
+                count += counts.on_common as u64;
+            }
+        }
+        for (holder, expiration, leases) in self.batch.own_expirations() {
+            if is_served(holder, expiration) {
+                count += leases as u64;
+            }
+        }
+        count
     }
 
     fn set(&mut self, now: ClusterTime, node: Option<NodeLeases<'_>>) {
@@ -354,16 +370,12 @@ impl ServingState {
         self.unserved.extend(groups.map(|group| (group, unserved)));
     }
 
-    /// Removes groups that were dropped. Returns the outage if this has ended it.
-    pub(crate) fn remove(
-        &mut self,
-        groups: &[GroupId],
-        now: ClusterTime,
-    ) -> Option<UnservedPeriod> {
+    /// Removes groups that were dropped.
+    pub(crate) fn remove(&mut self, groups: &[GroupId], now: ClusterTime) {
         for group in groups {
-            self.start_serving(*group);
+            self.unserved.remove(group);
+            self.outages.on_served(*group, now);
         }
-        self.end_outage(now)
     }
 
     /// The groups that no node serves, ascending.
@@ -414,67 +426,52 @@ impl ServingState {
         self.first_all_served_at
     }
 
-    /// The present outage, if there is one.
-    pub fn outage(&self, now: ClusterTime) -> Option<UnservedPeriod> {
-        let outage = self.outage?;
-        let interrupted = self.unserved.values().filter(|group| group.was_served);
-        let since = interrupted.map(|group| group.since).min().unwrap_or(now);
-        Some(UnservedPeriod {
-            longest: outage.longest.max(now - since),
-            ..outage
-        })
+    /// The outages that are going on or have just ended.
+    pub fn outages(&self) -> &MeasuredOutages {
+        &self.outages
     }
 
-    fn start_serving(&mut self, group: GroupId) -> Option<Unserved> {
-        let unserved = self.unserved.remove(&group)?;
-        self.interrupted -= usize::from(unserved.was_served);
-        Some(unserved)
+    /// Number of groups that the node with this index served at the last update.
+    pub fn served_by(&self, node: usize) -> u64 {
+        self.nodes.get(node).map_or(0, KnownLeases::served_count)
     }
 
-    fn stop_serving(&mut self, group: GroupId, at: ClusterTime, last_server: Option<LastServer>) {
-        self.unserved.get_or_insert_with(group, || {
-            self.interrupted += 1;
-            Unserved {
-                since: at,
-                was_served: true,
-                last_server,
-            }
-        });
-    }
-
-    /// Adds a group to the present outage. It was unserved from `since` on, for at least
-    /// `duration`.
-    fn add_to_outage(&mut self, group: GroupId, since: ClusterTime, duration: Duration) {
-        let outage = self.outage.get_or_insert(UnservedPeriod {
-            from: since,
-            to: None,
-            groups: 0,
-            longest: Duration::ZERO,
-        });
-        outage.from = outage.from.min(since);
-        outage.longest = outage.longest.max(duration);
-        self.affected.insert(group);
-        outage.groups = self.affected.len();
-    }
-
-    /// Ends the present outage if all groups are served that were served before.
-    fn end_outage(&mut self, now: ClusterTime) -> Option<UnservedPeriod> {
-        if self.interrupted > 0 {
-            return None;
+    /// Adds a group to an outage if it has been unserved for long enough. Returns whether it has.
+    fn add_to_outage(&mut self, group: GroupId, unserved: Unserved, now: ClusterTime) -> bool {
+        let is_outage = unserved.was_served && now > unserved.outage_after();
+        if is_outage {
+            let node = unserved.last_server.map(|server| server.node);
+            self.outages.on_unserved(group, unserved.since, node);
         }
-        let outage = self.outage.take()?;
-        self.affected = GroupSet::default();
-        Some(UnservedPeriod {
-            to: Some(now),
-            ..outage
-        })
+        is_outage
+    }
+
+    /// Adds the groups to outages that have now been unserved for long enough. Returns whether any
+    /// group was due.
+    pub(crate) fn add_due_groups_to_outages(&mut self, now: ClusterTime) -> bool {
+        let mut was_any_due = false;
+        while let Some(entry) = self.outage_due_after.first_entry()
+            && now > *entry.key()
+        {
+            was_any_due = true;
+            for group in entry.remove() {
+                if let Some(unserved) = self.unserved.get(&group).copied() {
+                    self.add_to_outage(group, unserved, now);
+                }
+            }
+        }
+        was_any_due
     }
 
     /// Takes note that no node has served a group since a time before the cluster was started.
     pub(crate) fn interrupt(&mut self, group: GroupId, since: ClusterTime) {
-        self.start_serving(group);
-        self.stop_serving(group, since, None);
-        self.add_to_outage(group, since, Duration::ZERO);
+        let unserved = Unserved {
+            since,
+            was_served: true,
+            last_server: None,
+        };
+        self.unserved.insert(group, unserved);
+        self.outages.on_unserved(group, since, None);
     }
 
     /// Takes note that a group has a valid lease from before the cluster was started. If no node
@@ -503,7 +500,7 @@ impl ServingState {
 
     /// Compares the present leases of some nodes with those of their last update. `nodes` has their
     /// indexes, and `None` for a node that can't serve. Returns the groups that are served again,
-    /// or for the first time, and the outage that this has ended. `exists` is whether a group
+    /// or for the first time. `exists` is whether a group
     /// exists. `expects_renewal` is false if the lease of the node with this index ends as planned.
     pub(crate) fn update<'a>(
         &mut self,
@@ -511,8 +508,9 @@ impl ServingState {
         nodes: impl ExactSizeIterator<Item = (usize, Option<NodeLeases<'a>>)>,
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
-    ) -> (Vec<ServingStart>, Option<UnservedPeriod>) {
+    ) -> Vec<ServingStart> {
         self.interrupt_unserved_resumed(now);
+        self.add_due_groups_to_outages(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
         if nodes.len() >= self.nodes.len() {
@@ -544,7 +542,7 @@ impl ServingState {
         if !starts.is_empty() && self.unserved.is_empty() {
             self.first_all_served_at.get_or_insert(now);
         }
-        (starts, self.end_outage(now))
+        starts
     }
 
     /// Applies first all ends, then all starts: a lease may have been replaced since the last
@@ -557,42 +555,41 @@ impl ServingState {
         exists: impl Fn(GroupId) -> bool,
     ) -> Vec<ServingStart> {
         for (group, at, server) in &stopped {
-            self.stop_serving(*group, *at, Some(*server));
+            self.unserved.get_or_insert_with(*group, || Unserved {
+                since: *at,
+                was_served: true,
+                last_server: Some(*server),
+            });
         }
         let mut starts = Vec::new();
         for group in started {
-            let Some(Unserved {
-                since,
-                was_served,
-                last_server,
-            }) = self.start_serving(group)
-            else {
+            let Some(unserved) = self.unserved.remove(&group) else {
                 continue;
             };
-            let unserved_for = now - since;
+            self.add_to_outage(group, unserved, now);
+            self.outages.on_served(group, now);
+            let unserved_for = now - unserved.since;
             // A lease that only changed was served all the time.
-            if was_served && unserved_for.is_zero() {
+            if unserved.was_served && unserved_for.is_zero() {
                 continue;
-            }
-            if was_served {
-                self.add_to_outage(group, since, unserved_for);
             }
             starts.push(ServingStart {
                 group,
                 unserved_for,
-                was_served,
-                last_server,
+                was_served: unserved.was_served,
+                last_server: unserved.last_server,
             });
         }
-        for (group, at, _) in stopped {
-            if !self.unserved.contains_key(&group) {
+        for (group, ..) in stopped {
+            let Some(unserved) = self.unserved.get(&group).copied() else {
                 continue;
-            }
+            };
             // With a wrong clock, two nodes can have served the group.
             if !exists(group) || self.nodes.iter().any(|node| node.serves(group)) {
-                self.start_serving(group);
-            } else {
-                self.add_to_outage(group, at, Duration::ZERO);
+                self.remove(&[group], now);
+            } else if !self.add_to_outage(group, unserved, now) {
+                let due = self.outage_due_after.entry(unserved.outage_after());
+                due.or_default().push(group);
             }
         }
         starts
@@ -656,11 +653,24 @@ mod tests {
                 };
                 is_up.then_some(leases)
             });
-            let (starts, _) = self
+            let starts = self
                 .state
                 .update(now, nodes.enumerate(), |_| true, |_, _| true);
             let longest = starts.iter().map(|start| start.unserved_for).max();
             (starts.len(), longest.unwrap_or_default().as_secs_f64())
+        }
+
+        /// The number of partitions of the present outage, and its start.
+        fn outage(&mut self, seconds: u32) -> Option<(u64, ClusterTime)> {
+            let now = self.start + seconds * SECOND;
+            self.state.add_due_groups_to_outages(now);
+            let outages = &mut self.state.outages;
+            outages.take_changes(now, |_| None);
+            let outage = outages.current_or_last()?;
+            outage
+                .to
+                .is_none()
+                .then_some((outage.partitions, outage.from))
         }
 
         fn prolong(&mut self) {
@@ -691,11 +701,10 @@ mod tests {
         nodes.prolong();
         assert_eq!(nodes.update(2, [true; 2]), (0, 0.0));
         assert_eq!(nodes.update(3, [false, true]), (0, 0.0));
-        let outage = nodes.state.outage(nodes.start + 5 * SECOND).unwrap();
-        assert_eq!((outage.groups, outage.longest), (25, 2 * SECOND));
+        assert_eq!(nodes.outage(5), Some((25, nodes.start + 3 * SECOND)));
         nodes.replace(9);
         assert_eq!(nodes.update(10, [false, true]), (25, 7.0));
-        assert_eq!(nodes.state.outage(nodes.start + 11 * SECOND), None);
+        assert_eq!(nodes.outage(11), None);
     }
 
     #[test]
@@ -709,6 +718,18 @@ mod tests {
         assert_eq!(nodes.state.unserved_count(), 25);
         let (_, unserved) = nodes.state.unserved().next().unwrap();
         assert_eq!(unserved.since, nodes.start + 7_500 * MILLISECOND);
+    }
+
+    #[test]
+    fn a_renewal_at_the_instant_of_the_expiration_is_no_outage() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        nodes.update(5, [true; 2]);
+        assert_eq!(nodes.state.unserved_count(), 25);
+        nodes.prolong();
+        nodes.update(5, [true; 2]);
+        nodes.outage(6);
+        assert_eq!(nodes.state.outages.current_or_last(), None);
     }
 
     #[test]
@@ -743,10 +764,9 @@ mod tests {
         for row in nodes.batch.rows() {
             nodes.state.interrupt(row.group(), nodes.start - 3 * SECOND);
         }
-        let outage = nodes.state.outage(nodes.start).unwrap();
-        assert_eq!((outage.groups, outage.longest), (25, 3 * SECOND));
+        assert_eq!(nodes.outage(0), Some((25, nodes.start - 3 * SECOND)));
         assert_eq!(nodes.update(1, [true; 2]), (25, 4.0));
-        assert_eq!(nodes.state.outage(nodes.start + SECOND), None);
+        assert_eq!(nodes.outage(1), None);
     }
 
     #[test]

@@ -290,13 +290,7 @@ impl Trial {
         let mut simulation = self.start(faults)?;
         let mut outages = EndedOutages::default();
         let end = START_TIME + self.steady_from() + duration;
-        // A renewal that arrives at the instant of the expiration is in time.
-        let is_interrupted = |cluster: &Cluster| {
-            cluster
-                .serving()
-                .outage(cluster.now())
-                .is_some_and(|outage| !outage.longest.is_zero())
-        };
+        let is_interrupted = |cluster: &Cluster| cluster.serving().outages().is_any_open();
         while outages.groups.is_empty()
             && !is_interrupted(simulation.cluster())
             && simulation.cluster().now() < end

@@ -18,8 +18,8 @@ use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations, run_wi
 #[track_caller]
 fn assert_outage(run: &RecordedRun, cause: OutageCause) {
     let measures = &run.result.measures;
-    let [outage] = &measures.outages[..] else {
-        panic!("{cause}: {:?}", measures.outages);
+    let [outage] = &measures.recorded_outages[..] else {
+        panic!("{cause}: {:?}", measures.recorded_outages);
     };
     let affected = measures
         .object_outages
@@ -65,7 +65,7 @@ fn crash_during_a_move_is_one_outage() {
         let crash = format!("at = '{at}'\ndo = 'crash-node'\nnode = 'node2'");
         let resign = "at = '28s'\ndo = 'resign'\nnode = 'node2'\ncount = 3";
         let run = run_with("", &[resign, &crash]);
-        let outages = &run.result.measures.outages;
+        let outages = &run.result.measures.recorded_outages;
         assert_eq!(outages.len(), 1, "{at}: {outages:?}");
     }
 }
@@ -164,7 +164,7 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
         ));
         let measures = &run.result.measures;
         let actual = measures.unserved.max().unwrap().floor_millis();
-        let recorded = measures.outages[0].duration(ClusterTime::ZERO);
+        let recorded = measures.recorded_outages[0].duration(ClusterTime::ZERO);
         // Half of the longest time between two reports, and some time for messages.
         assert!(
             recorded.abs_diff(actual) <= Duration::from_millis(interval_ms / 4 + 20),
@@ -187,7 +187,7 @@ fn pause_below_a_second_is_listed_with_short_leases() {
             let measures = run_scenario(&scenario).result.measures;
             let actual = measures.unserved.max().unwrap().floor_millis();
             let recorded: Duration = measures
-                .outages
+                .recorded_outages
                 .iter()
                 .map(|outage| outage.duration(ClusterTime::ZERO))
                 .sum();
@@ -219,7 +219,7 @@ fn other_causes_are_told_apart() {
     let measures = run_with("[network]\nstore-latency = '1100ms'", &[stop])
         .result
         .measures;
-    assert_eq!(measures.outages[0].cause, NodeStopped);
+    assert_eq!(measures.recorded_outages[0].cause, NodeStopped);
     let lag = "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '8s'";
     assert_outage(&run_with_watchers(&[lag]), NodeStalled);
     let run = run_with("[failures]\ncatch-up = '30s'", &[crash]);
@@ -255,7 +255,7 @@ fn incident_during_a_long_outage_is_listed_by_itself() {
     let outages = run_with("replicas = 1", &[crash, stall])
         .result
         .measures
-        .outages;
+        .recorded_outages;
     let found: Vec<_> = outages
         .iter()
         .map(|outage| (outage.cause, outage.to.is_some()))
@@ -273,7 +273,7 @@ fn changes_of_tables_planned_moves_and_takeovers_are_no_outages() {
         "at = '50s'\ndo = 'pause-driver'\nfor = '20s'",
     ];
     let run = run_with_operations(&operations);
-    assert_eq!(run.result.measures.outages, []);
+    assert_eq!(run.result.measures.recorded_outages, []);
 }
 
 #[test]
@@ -310,8 +310,8 @@ fn crash_is_recorded_in_full_while_drivers_have_no_watch() {
 fn partitions_without_a_replica_have_an_outage_of_their_own() {
     let crash = "at = '30s'\ndo = 'crash-node'";
     let measures = run_with("replicas = 2", &[crash, crash]).result.measures;
-    let [moved, stranded] = &measures.outages[..] else {
-        panic!("{:?}", measures.outages)
+    let [moved, stranded] = &measures.recorded_outages[..] else {
+        panic!("{:?}", measures.recorded_outages)
     };
     assert_eq!((moved.cause, stranded.cause), (NodeLost, NoReplica));
     assert!(moved.duration(ClusterTime::MAX) < Duration::from_secs(8) && stranded.to.is_none());
@@ -331,7 +331,7 @@ fn open_outage_counts_the_partitions_that_are_still_not_served() {
     let measures = run_with("replicas = 1", &[crash, crash, start])
         .result
         .measures;
-    let outage = &measures.outages[0];
+    let outage = &measures.recorded_outages[0];
     assert_eq!(outage.unserved, measures.unserved_at_end);
     assert!(
         (1..outage.partitions).contains(&outage.unserved),

@@ -4,14 +4,14 @@
 import { notify } from './redraw.js';
 
 /**
- * @typedef {{ name: string, id: string | null, state: 'up' | 'wrong-clock' | 'paused' | 'unknown' | 'down', leases: number,
+ * @typedef {{ name: string, id: string | null, state: 'up' | 'wrong-clock' | 'paused' | 'cut-off' | 'unknown' | 'down', leases: number,
  *   can_take_leases: boolean,
  *   membership: 'member' | 'joining' | 'draining' | 'removing' | 'replaced' | 'forgotten', kept?: { count: number }, trusted_in_ms?: number, starts: number, clock_ahead_ms: number }} NodeStatus
  * @typedef {{ from: number, to: number | null, groups: number, longest_ms: number, is_upper_bound: boolean }} Outage
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
- *   served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
+ *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
  *   format_sample: import('./formats.js').FormatSample | null,
  *   commit_times: import('./formats.js').CommitTimes | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
@@ -72,7 +72,7 @@ export function clusterTime() {
 }
 
 /** Leases under which a node serves. @param {NodeStatus} node */
-export const servedBy = (node) => (node.state === 'up' || node.state === 'wrong-clock' ? node.leases : 0);
+export const servedBy = (node) => (['up', 'wrong-clock', 'cut-off'].includes(node.state) ? node.leases : 0);
 
 /** Whether the server is one driver of real processes. Otherwise it simulates the whole cluster. */
 export const isDriver = () => cluster.status?.command === 'driver';

@@ -11,7 +11,7 @@ import { timeLeftNow } from './time-left.js';
 /** The headline mentions an outage for this long after its end, milliseconds of cluster time. */
 const RECENT = 300_000;
 
-/** A partition that changes its holder as planned is not served for a shorter time than this, milliseconds. */
+/** A real driver sees a partition that changes its holder as planned unserved for less than this, milliseconds. */
 const MAX_PLANNED = 2_000;
 
 /** @typedef {{ level: 'good' | 'busy' | 'warn' | 'bad', title: string, details: string }} Summary */
@@ -97,7 +97,7 @@ function summarize() {
   if (error) return { level: 'bad', title: error, details: `${plural(served, 'partition')} still served` };
   if (served < groups) {
     const details = `${count(served)} of ${plural(groups, 'partition')} served${nodes && `; ${nodes}`}`;
-    return { level: 'busy', title: 'Granting the first leases', details };
+    return { level: 'busy', title: status.first_all_served ? 'Granting leases' : 'Granting the first leases', details };
   }
   // A driver lists only itself.
   if (!isDriver() && !status.drivers.includes('active')) {
@@ -112,7 +112,7 @@ function summarize() {
   }
   if (groups === 0) return { level: 'good', title: 'No partitions', details: plural(status.nodes.length, 'node') };
   const all = `All ${plural(groups, 'partition')} served`;
-  const isRecent = outage && outage.longest_ms >= MAX_PLANNED && status.time < (outage.to ?? 0) + RECENT;
+  const isRecent = outage && (!isDriver() || outage.longest_ms >= MAX_PLANNED) && status.time < (outage.to ?? 0) + RECENT;
   const last = isRecent ? `. ${describeOutage(outage)} until ${clock(outage.to ?? 0)}` : '';
   if (nodes) return { level: 'warn', title: nodes, details: all + last };
   const details = `${plural(status.nodes.length, 'node')}, ${plural(status.tables, 'table')}${last}`;
@@ -123,16 +123,16 @@ function summarize() {
 const describeOutage = ({ groups, longest_ms: longest, is_upper_bound: isBound }) =>
   `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${isBound ? 'at most ' : ''}${seconds(longest)}`;
 
-/** Whether partitions are not served only because they change their holder, as after a release. */
+/** Whether a real driver's partitions seem to be unserved only because they change their holder. A simulation knows that, and reports no outage. */
 function isPlannedMove() {
   const { status } = cluster;
-  if (!status?.outage || !isOutage() || status.error) return false;
+  if (!isDriver() || !status?.outage || !isOutage() || status.error) return false;
   return status.outage.longest_ms < MAX_PLANNED && status.nodes.every((node) => node.state === 'up');
 }
 
 /** @param {import('./cluster.js').NodeStatus[]} nodes */
 function describeFailedNodes(nodes) {
-  const states = /** @type {const} */ ([['down', 'down'], ['unknown', 'not reporting'], ['paused', 'paused'], ['service-down', 'without a healthy service'], ['wrong-clock', 'up with a wrong clock']]);
+  const states = /** @type {const} */ ([['down', 'down'], ['unknown', 'not reporting'], ['paused', 'paused'], ['cut-off', 'cut off'], ['service-down', 'without a healthy service'], ['wrong-clock', 'up with a wrong clock']]);
   const parts = states.flatMap(([state, text]) => {
     const names = nodes.filter((node) => node.state === state).map(({ name }) => name);
     if (names.length === 0) return [];

@@ -16,7 +16,7 @@ import { notify, onChange } from './redraw.js';
  *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
  * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary, damaged?: { from_ms: number, to_ms: number } }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],
- *   unserved: number, cause: string, at_least: boolean }} Outage
+ *   unserved: number, cause: string, at_least: boolean, is_measured: boolean }} Outage
  */
 
 const MAX_BUCKETS = 200;
@@ -62,7 +62,8 @@ export function addOutage(outage) {
 function merge(outage) {
   const { outages } = loaded;
   const known = outages.findLastIndex(({ number }) => number === outage.number);
-  if (known >= 0 && outages[known].to_ms !== null) return;
+  // An event from before the end can arrive after a response that has the end.
+  if (known >= 0 && outages[known].to_ms !== null && outage.to_ms === null) return;
   if (known >= 0) outages.splice(known, 1);
   outages.splice(outages.findLastIndex((other) => other.from_ms <= outage.from_ms) + 1, 0, outage);
   if (outages.length > MAX_OUTAGES) outages.shift();

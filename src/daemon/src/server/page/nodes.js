@@ -1,6 +1,6 @@
 // @ts-check
 // The nodes, and one set of buttons that drain or remove the selected node, or inject faults. Up to 8 nodes have a row each.
-// More nodes are tiles, and the selected one has a row.
+// More nodes are tiles, and the selected one has a row. Each simulated driver also has a row.
 
 import { cluster, isDriver } from './cluster.js';
 import { holderColour } from './colours.js';
@@ -28,6 +28,9 @@ const selector = /** @type {HTMLSelectElement} */ (element('selected-node'));
 
 const selectedNode = () => cluster.status?.nodes.find((node) => node.name === selector.value);
 
+/** @param {object} operation */
+const operate = (operation) => sendCommand('Inject a fault', 'POST', 'v1/operations', operation);
+
 /** @param {string} name */
 function selectNode(name) {
   selector.value = name;
@@ -51,8 +54,8 @@ function updateNodes() {
   const { nodes, drivers } = status;
   const hasTiles = nodes.length > MAX_ROWS;
   const up = nodes.filter((node) => node.state === 'up').length;
-  const roles = isDriver() ? `, this driver is ${drivers[0] ?? 'starting'}` : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
-  setText(element('nodes-now'), `${up} of ${nodes.length} up${roles}`);
+  const role = isDriver() ? `, this driver is ${drivers[0] ?? 'starting'}` : '';
+  setText(element('nodes-now'), `${up} of ${nodes.length} up${role}`);
   // Tiles show only the number if the names differ in nothing else.
   const isNumbered = new Set(nodes.map(({ name }) => name.replace(/\d+$/, '#'))).size === 1;
   const longest = Math.max(0, ...nodes.map(({ name }) => name.length));
@@ -67,7 +70,27 @@ function updateNodes() {
   updateList(element('tiles'), hasTiles ? nodes.length : 0, createTile, (item, i) => {
     updateTile(item, nodes[i], i, maxLeases, isNumbered);
   });
+  updateList(element('drivers'), isDriver() ? 0 : drivers.length, createDriverRow, (item, i) => updateDriverRow(item, drivers[i]));
   updateLargestHolder(status);
+}
+
+/** @param {number} i */
+function createDriverRow(i) {
+  const name = `driver${i + 1}`;
+  const button = create('button', 'change', 'Restart');
+  button.type = 'button';
+  button.title = 'Crash the driver, and start it after 5s';
+  button.setAttribute('aria-label', `Restart ${name}`);
+  button.onclick = () => operate({ do: 'crash-driver', target: name, down: '5s' });
+  return create('li', 'node', create('b', '', name), create('span', 'state'), button);
+}
+
+/** @param {HTMLElement} item @param {string} state */
+function updateDriverRow(item, state) {
+  const [, text, button] = /** @type {[HTMLElement, HTMLElement, HTMLButtonElement]} */ ([...item.children]);
+  item.dataset.state = state;
+  setText(text, state.replace('-', ' '));
+  button.disabled = state === 'down';
 }
 
 /**
@@ -104,7 +127,6 @@ function createActions() {
     element('actions').append(button);
   };
   const path = () => `v1/nodes/${encodeURIComponent(selector.value)}`;
-  const operate = (/** @type {object} */ operation) => sendCommand('Inject a fault', 'POST', 'v1/operations', operation);
   addButton('drain', 'Drain', '', () => {
     const verb = selectedNode()?.membership === 'member' ? 'Drain' : 'Resume';
     sendCommand(`${verb} ${selector.value}`, 'POST', `${path()}/${verb.toLowerCase()}`);
@@ -196,5 +218,5 @@ function updateTile(item, node, i, maxLeases, isNumbered) {
   swatch.style.background = `var(${holderColour(i)})`;
   swatch.style.height = `${(100 * node.leases) / maxLeases}%`;
   setText(name, isNumbered ? node.name.replace(/^.*\D(?=\d+$)/, '') : node.name);
-  setText(leases, node.state !== 'up' ? node.state : node.leases < 1e4 ? count(node.leases) : compact(node.leases));
+  setText(leases, node.state !== 'up' ? node.state.replace('-', ' ') : node.leases < 1e4 ? count(node.leases) : compact(node.leases));
 }

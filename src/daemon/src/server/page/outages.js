@@ -15,7 +15,7 @@ import { shown, zoom } from './range.js';
  */
 
 const MAX_LISTED = 100;
-const MAX_TABLES = 2_000;
+const MAX_TABLES = 12;
 /** Time between two requests for an outage that lasts, milliseconds. */
 const DETAILS_INTERVAL = 1_000;
 
@@ -52,14 +52,16 @@ export const lengthOf = (outage) => endOf(outage) - outage.from_ms;
 export const outagesIn = ({ from, to }) => loaded.outages.filter((it) => it.from_ms <= to && endOf(it) >= from);
 
 /** @param {Outage} outage */
-function describeCause({ cause, nodes }) {
+function describeCause({ cause, nodes, to_ms: to }) {
+  // The driver notices a crash only when the leases have expired.
+  if (cause === 'unknown' && to === null) return 'cause not known yet';
   const names = nodes.length > 2 ? plural(nodes.length, 'node') : nodes.join(' and ') || 'node';
   return (CAUSES[cause] ?? cause).replace('NODES', () => names);
 }
 
 /** @param {Outage} outage */
 const describeLength = (outage) =>
-  `${outage.at_least ? 'at least ' : ''}${seconds(lengthOf(outage))}${outage.to_ms === null ? ' so far' : ''}`;
+  `${outage.at_least ? 'at least ' : outage.is_measured ? '' : 'about '}${seconds(lengthOf(outage))}${outage.to_ms === null ? ' so far' : ''}`;
 
 /** While an outage lasts, only the partitions that are still not served count. @param {Outage} outage */
 export const partitionsOf = (outage) => (outage.to_ms === null ? outage.unserved : outage.partitions);
@@ -110,8 +112,9 @@ export function updateOutageList() {
   });
   const longest = outages.reduce((most, outage) => Math.max(most, lengthOf(outage)), 0);
   const total = `${count(outages.length)}${outages.length >= MAX_OUTAGES ? ' or more' : ''}`;
-  const summary = outages.length > 1 ? `${total}, the longest ${seconds(longest)}` : '1 in this range';
-  // The driver records an outage only when it has noticed it.
+  const estimated = outages.some((outage) => !outage.is_measured) ? ' (estimated)' : '';
+  const summary = (outages.length > 1 ? `${total}, the longest ${seconds(longest)}` : '1 in this range') + estimated;
+  // A real driver records an outage only when it has noticed it.
   const none = isOutage() ? 'None recorded yet' : 'None in this range';
   setText(element('outages-now'), outages.length > 0 ? summary : loaded.sizes ? none : '');
   setText(element('outages-more'), outages.length > MAX_LISTED ? `The newest ${MAX_LISTED} are listed. Zoom in for others.` : '');
@@ -165,8 +168,9 @@ function showDetails(outage) {
     bar.style.setProperty('--length', String(Math.max(0, step.time_ms - previous) / length));
   });
   setText(element('outage-tables-now'), tables.length > 0 ? `${count(tables.length)}, each with the number of affected partitions` : 'None known');
-  const texts = tables.slice(0, MAX_TABLES).map(({ table, partitions }) => `${table}: ${count(partitions)}`);
-  if (tables.length > MAX_TABLES) texts.push(`${count(tables.length - MAX_TABLES)} more`);
+  const mostAffected = tables.toSorted((a, b) => b.partitions - a.partitions).slice(0, MAX_TABLES);
+  const texts = mostAffected.map(({ table, partitions }) => `${table}: ${count(partitions)}`);
+  if (tables.length > MAX_TABLES) texts.push(`and ${count(tables.length - MAX_TABLES)} more`);
   updateList(element('outage-tables'), texts.length, () => create('li'), (item, i) => setText(item, texts[i]));
   element('outage-zoom').onclick = () => {
     zoom(begin - lengthOf(outage), endOf(outage) + lengthOf(outage));

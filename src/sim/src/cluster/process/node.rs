@@ -42,6 +42,10 @@ pub struct NodeProcess {
     pub(crate) stops: u64,
     /// Whether the process has ended itself and is about to start again.
     pub(crate) has_failed: bool,
+    /// The id that the node has given up, until its process continues with the next one.
+    pub(crate) given_up_id: Option<NodeId>,
+    /// When its process has last started again.
+    pub(crate) restarted_at: Option<ClusterTime>,
     pub(crate) service_fault: Option<ServiceFault>,
     running: Option<RunningNode>,
     /// The process that has stopped last. `zombie-node` lets it continue.
@@ -121,6 +125,8 @@ impl NodeProcess {
             monotonic: MonotonicClock::new(scenario, index),
             stops: 0,
             has_failed: false,
+            given_up_id: None,
+            restarted_at: None,
             service_fault: None,
             timer_at: ClusterTime::ZERO,
             mailbox: Mailbox::default(),

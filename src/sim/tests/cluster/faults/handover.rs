@@ -83,7 +83,7 @@ fn planned_moves_make_no_node_look_stalled() {
     for seed in 0..40 {
         let result = run_with(&scenario.for_seed(seed), &mut ());
         assert_eq!(result.violation, None, "seed {seed}");
-        for outage in result.measures.outages {
+        for outage in result.measures.recorded_outages {
             assert_ne!(outage.cause, OutageCause::NodeStalled, "seed {seed}");
         }
     }
@@ -271,7 +271,7 @@ fn leases_leave_a_node_while_its_service_is_down() {
     let causes: Vec<_> = run
         .result
         .measures
-        .outages
+        .recorded_outages
         .iter()
         .map(|outage| outage.cause)
         .collect();

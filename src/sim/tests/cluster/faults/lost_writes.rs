@@ -184,7 +184,7 @@ fn stale_leases_are_replaced_and_recorded_as_an_outage() {
     assert_eq!(run.elections_after(30.0).0.len(), run.leases().len());
     run.assert_served_within(5.0);
     let unserved = run.result.measures.unserved.max().unwrap().floor_millis();
-    let outages = &run.result.measures.outages;
+    let outages = &run.result.measures.recorded_outages;
     let recorded: Duration = outages
         .iter()
         .map(|outage| outage.to.unwrap() - outage.from)
