@@ -166,11 +166,20 @@ impl RecentMeasurements {
     }
 }
 
+/// A copy of a batch as a decoder builds it, which is what `compare` measures. The driver's own
+/// batch takes up to a fifth longer to encode after its many edits, and its dictionary can have
+/// nodes that no lease uses any more.
+fn as_decoded(batch: &LeaseBatch) -> LeaseBatch {
+    let batch = batch.clone().normalized();
+    let bytes = codec::encode(Format::Columnar, &batch).ok();
+    let decoded = bytes.and_then(|bytes| codec::decode(&bytes).ok());
+    decoded.map_or(batch, |decoded| decoded.batch)
+}
+
 /// Measures a batch in the three formats, with the method of `leasehold compare`. That takes some
 /// tens of milliseconds for 25,000 leases.
 pub(crate) fn measure(batch: &LeaseBatch) -> [FormatMeasurement; 3] {
-    // After deltas, the dictionary can have nodes that a whole batch would leave out.
-    let batch = batch.clone().normalized();
+    let batch = as_decoded(batch);
     let naive_bytes = codec::naive_size(&batch);
     let naive_note = if batch.first_zone().is_some() {
         Some(
