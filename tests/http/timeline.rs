@@ -104,6 +104,16 @@ fn leases_by_holder_are_recorded_when_they_change() {
 }
 
 #[test]
+fn end_of_a_short_outage_is_recorded_at_once() {
+    let server = empty_server();
+    for (time, state) in [(1_000, NodeState::Paused), (1_500, NodeState::CutOff)] {
+        show(&server.view, time, [(state, 4), (NodeState::Up, 6)]);
+    }
+    let last = json!({"time": 1_500, "groups": 10, "leases": [4, 6]});
+    assert_eq!(get(&server.url, "/v1/timeline")["holders"][1], last);
+}
+
+#[test]
 fn events_are_limited_in_age_and_number() {
     let server = empty_server();
     let events = || get(&server.url, "/v1/timeline")["events"].take();

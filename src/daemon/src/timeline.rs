@@ -18,7 +18,7 @@ const TIMELINE_PERIOD: Duration = Duration::from_secs(3_600);
 /// Maximum number of events in the timeline.
 const MAX_TIMELINE_EVENTS: usize = 1_000;
 
-/// Minimum time between two [`HolderCounts`], in cluster time.
+/// Minimum time between two [`HolderCounts`], in cluster time, except at the end of an outage.
 const HOLDER_COUNTS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138
@@ -47,6 +47,12 @@ pub(crate) struct HolderCounts {
     pub groups: u64,
     /// Leases under which each node serves. 0 while the node is down or paused.
     pub leases: Vec<u64>,
+}
+
+impl HolderCounts {
+    fn is_all_served(&self) -> bool {
+        self.leases.iter().sum::<u64>() >= self.groups
+    }
 }
 
 impl Timeline {
@@ -119,7 +125,10 @@ impl Timeline {
         };
         let is_new = self.holders.back().is_none_or(|last| {
             let is_equal = last.groups == counts.groups && last.leases == counts.leases;
-            !is_equal && counts.time >= last.time + HOLDER_COUNTS_INTERVAL
+            let is_due = counts.time >= last.time + HOLDER_COUNTS_INTERVAL;
+            // A short outage would otherwise seem to last for a whole interval.
+            let is_recovered = !last.is_all_served() && counts.is_all_served();
+            !is_equal && (is_due || is_recovered)
         });
         if is_new {
             self.holders.push_back(counts);
