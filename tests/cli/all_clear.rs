@@ -70,6 +70,10 @@ fn failed_writes_reach_the_driver_at_full_speed() {
     let failing = format!("{RUN} --speed max --for 1m --store-faults fail=100");
     let summary = stdout_of(path, 0, &failing);
     assert!(summary.contains("0 of 50 partitions served"), "{summary}");
+    assert!(
+        summary.starts_with("The run ended during an outage"),
+        "{summary}"
+    );
     // The injected failures hit only the drivers, so the simulation can store the outage.
     assert!(summary.contains("There was 1 outage"), "{summary}");
     let stored = json_of(path, 0, "outages --json");

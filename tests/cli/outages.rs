@@ -143,6 +143,17 @@ fn run_that_stops_before_the_driver_notices_a_crash_has_its_outage() {
 }
 
 #[test]
+fn step_of_a_clock_interrupts_a_node_only_until_it_has_measured_the_time() {
+    let folder = tempdir().unwrap();
+    let fault = "wrong-clock+node2+step+10s+for+20s+at+20s";
+    let command = format!("check --tables 4 --for 1m --json --do {fault}");
+    let outage = &json_of(folder.path(), 0, &command)["outages"][0];
+    let since_start = |name: &str| outage[name].as_u64().unwrap() - START_TIME.millis();
+    assert_eq!(since_start("from_ms"), 20_000);
+    assert!(since_start("to_ms") < 20_050, "{outage}");
+}
+
+#[test]
 fn frozen_driver_is_not_taken_for_a_restart_of_the_nodes() {
     let folder = tempdir().unwrap();
     let fault = "check --tables 2 --for 1m --json --do";
@@ -153,6 +164,7 @@ fn frozen_driver_is_not_taken_for_a_restart_of_the_nodes() {
         column(&report["recorded_outages"], "cause"),
         json!(["wrong-clock"])
     );
+    assert_eq!(column(&report["outages"], "cause"), json!(["no-driver"]));
 }
 
 #[test]

@@ -197,7 +197,7 @@ impl Caveats {
             )
         } else if status.open_outages > 0 {
             format!(
-                "\nNo end is stored for {}, which `leasehold outages` lists as going on.",
+                "\n{} had not ended when the run stopped.",
                 counted(status.open_outages, "outage")
             )
         } else {
@@ -228,7 +228,8 @@ pub(crate) fn summary(
     caveats: &Caveats,
 ) -> String {
     format!(
-        "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
+        "{}{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
+        describe_worst_problem(status, caveats),
         describe_result(status, stored, caveats.is_continued),
         elapsed(status),
         describe_real_time(status),
@@ -272,6 +273,18 @@ pub(crate) fn summary_json(
         "format_sample": status.format_sample,
         "commit_times": status.commit_times,
     })
+}
+
+/// The line with which the summary begins if the saving is not its most important
+/// result. Otherwise empty.
+fn describe_worst_problem(status: &Status, caveats: &Caveats) -> &'static str {
+    if !caveats.broken_assumptions.is_empty() {
+        "This run may have been UNSAFE, because it broke an assumption of the protocol.\n\n"
+    } else if status.open_outages > 0 {
+        "The run ended during an outage, with partitions NOT SERVED.\n\n"
+    } else {
+        ""
+    }
 }
 
 fn describe_result(status: &Status, stored: &SizeSummary, is_continued: bool) -> String {
@@ -501,7 +514,8 @@ mod tests {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
             assert!(text.contains(commit) && text.contains("35 ms"), "{text}");
-            let first = text.lines().next().unwrap();
+            let warning = describe_worst_problem(&status, &caveats);
+            let first = text.trim_start_matches(warning).lines().next().unwrap();
             assert!(
                 text.contains("100.00 MB") && first.contains("1,780,000× smaller"),
                 "{text}"

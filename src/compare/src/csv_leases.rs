@@ -251,7 +251,9 @@ fn parse_header(record: &ByteRecord) -> Result<Option<Positions>, String> {
         let is_name = |field: &[u8]| field.eq_ignore_ascii_case(name.as_bytes());
         *position = record.iter().position(is_name);
         if position.is_none() && index < REQUIRED_COLUMNS {
-            return Err(layout_error(format_args!("no column `{name}`")));
+            return Err(layout_error(format_args!(
+                "no column `{name}` (a first line without a number must be a header)"
+            )));
         }
         if record.iter().filter(|field| is_name(field)).count() > 1 {
             return Err(format!("two columns are named `{name}`: rename one"));

@@ -405,6 +405,11 @@ impl Cluster {
             if groups.peek() != Some(&row.group()) {
                 continue;
             }
+            // The new start interrupts a handover, which is no event of the simulated world. So the
+            // group just waits for its next holder, as a group with an offered lease does.
+            if has_holder && !row.is_prolongable() {
+                continue;
+            }
             if expiration < self.now() || !has_holder {
                 let since = expiration.min(self.now()).max(count_from);
                 self.serving.interrupt(row.group(), since);

@@ -37,6 +37,11 @@ pub(super) enum Effect {
 /// Operations of the scenario.
 impl Cluster {
     pub(super) fn run_operation(&mut self, operation: &Operation) -> Effect {
+        // A step of a clock can end leases at once. Without this update, they would seem to have
+        // ended at the previous one, before the fault.
+        if matches!(operation.action, Action::WrongClock | Action::StepClock) {
+            self.update_serving();
+        }
         let executed = ClusterEvent::OperationExecuted(Box::new(operation.clone()));
         self.ctx.emit(executed);
         let duration = operation.duration();

@@ -110,6 +110,12 @@ impl MeasuredOutage {
         let Some(overlap) = self.overlap(estimate, now) else {
             return false;
         };
+        // A driver that was frozen sees only that its clock is wrong, and its times are wrong too.
+        if self.record.outage.cause == OutageCause::NoDriver
+            && estimate.record.outage.cause == OutageCause::WrongClock
+        {
+            return false;
+        }
         let number = Some(estimate.record.outage.number);
         if number != self.explained_by && overlap < self.explained_for {
             return false;

@@ -189,6 +189,10 @@ impl Cluster {
         for output in outputs {
             self.on_connected_node_output(index, output);
         }
+        // The node may have measured the time anew, and found that its leases are still valid.
+        if self.serving.holds_expired_leases(index) {
+            self.changed_nodes.push(index);
+        }
         if has_left {
             self.stop_node(index);
         } else if has_failed {

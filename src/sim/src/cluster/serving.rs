@@ -436,6 +436,16 @@ impl ServingState {
         self.nodes.get(node).map_or(0, KnownLeases::served_count)
     }
 
+    /// Whether the node with this index had accepted leases at the last update that had expired on
+    /// its clock.
+    pub(crate) fn holds_expired_leases(&self, node: usize) -> bool {
+        !self.unserved.is_empty()
+            && self.nodes.get(node).is_some_and(|node| {
+                node.expirations()
+                    .any(|expiration| expiration <= node.physical())
+            })
+    }
+
     /// Adds a group to an outage if it has been unserved for long enough. Returns whether it has.
     fn add_to_outage(&mut self, group: GroupId, unserved: Unserved, now: ClusterTime) -> bool {
         let is_outage = unserved.was_served && now > unserved.outage_after();
