@@ -125,7 +125,8 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
         ))
     };
     assert_eq!(count_on_screen(".chart"), 4);
-    assert_eq!(count_on_screen(".overview button"), 7);
+    // Seven buttons are for the selected node, and one is for the driver.
+    assert_eq!(count_on_screen(".overview button"), 8);
     let misleading = "document.body.innerText.match(/snapshot|delta|not served/i)";
     assert!(browser.value(misleading).is_null());
     let asks_for_peers = "performance.getEntries().some(({ name }) => name.endsWith('v1/peers'))";
