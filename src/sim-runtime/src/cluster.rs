@@ -115,7 +115,7 @@ impl SimulatedCluster {
                 ..WatchedRevision::default()
             };
             cluster.schedule_watch_event(time, &event);
-            cluster.on_stored_leases(&update.batch, ClusterTime::ZERO);
+            cluster.on_stored_leases(&update.batch, true);
         }
         let has_scenario = plan.definition.source.is_some();
         let mut machine = Self::new(cluster, plan.definition, keeps_progress, outage_progress);

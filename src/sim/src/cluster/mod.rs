@@ -389,8 +389,14 @@ impl Cluster {
 
     /// Takes note of the leases that were stored before the start. If one has expired, no node has
     /// served its group since then. If its holder is not in the cluster any more, none does from
-    /// now on. Time before `count_from` does not count.
-    pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: ClusterTime) {
+    /// now on. `is_continued` is false for the initial state of a scenario, whose time before the
+    /// start does not count.
+    pub fn on_stored_leases(&mut self, batch: &LeaseBatch, is_continued: bool) {
+        let count_from = if is_continued {
+            ClusterTime::ZERO
+        } else {
+            self.now()
+        };
         let common = batch.common_expiration();
         let is_up = |node: &DictionaryNode| {
             let process = self.node(batch.dictionary().name(node.name));
@@ -407,7 +413,7 @@ impl Cluster {
             }
             // The new start interrupts a handover, which is no event of the simulated world. So the
             // group just waits for its next holder, as a group with an offered lease does.
-            if has_holder && !row.is_prolongable() {
+            if is_continued && has_holder && !row.is_prolongable() {
                 continue;
             }
             if expiration < self.now() || !has_holder {
@@ -425,7 +431,7 @@ impl Cluster {
         let Some(batch) = self.store.on_watch(event) else {
             return;
         };
-        self.on_stored_leases(&batch.update.batch, self.now());
+        self.on_stored_leases(&batch.update.batch, false);
 
         for (index, node) in self.nodes.iter().enumerate() {
             if let (Some(id), false) = (node.id(), node.uses_push()) {
