@@ -835,12 +835,7 @@ fn held_at(batch: &LeaseBatch, time: ClusterTime) -> Option<LeasesByHolder> {
         .expirations()
         .find(|expiration| expiration.time() <= time)?;
     let mut held = LeasesByHolder::new();
-    if batch.common_expiration().time() > time {
-        for (holder, counts) in batch.holders_on_common() {
-            *held.entry(holder).or_default() += counts.on_common as u64;
-        }
-    }
-    for (holder, expiration, count) in batch.own_expirations() {
+    for (holder, expiration, count) in batch.accepted_counts() {
         if expiration.time() > time {
             *held.entry(holder).or_default() += count as u64;
         }

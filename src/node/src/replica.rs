@@ -211,12 +211,9 @@ impl Replica {
     /// Number of the leases under which it may serve. It does not read the rows.
     pub(crate) fn served_count(&self, physical: ClusterTime) -> u64 {
         let time = self.time(physical);
-        let batch = self.batch();
-        let on_common = batch
-            .holders_on_common()
-            .map(|(id, counts)| (id, batch.common_expiration(), counts.on_common));
-        let valid = on_common
-            .chain(batch.own_expirations())
+        let valid = self
+            .batch()
+            .accepted_counts()
             .filter(|(id, expiration, _)| *id == self.incarnation.id && time < *expiration);
         valid.map(|(.., count)| count as u64).sum()
     }

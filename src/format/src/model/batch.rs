@@ -251,6 +251,15 @@ impl LeaseBatch {
         counts.map(|((holder, own), count)| (self.dictionary.node(*holder).0, *own, *count))
     }
 
+    /// The numbers of accepted leases by holder and expiration, without reading any row.
+    #[doc(hidden)]
+    pub fn accepted_counts(&self) -> impl Iterator<Item = (NodeId, HybridTimestamp, usize)> {
+        let on_common = self
+            .holders_on_common()
+            .map(|(holder, counts)| (holder, self.common_expiration(), counts.on_common));
+        on_common.chain(self.own_expirations())
+    }
+
     /// The expirations of the accepted leases of one node.
     #[doc(hidden)]
     pub fn expirations_of(&self, holder: NodeId) -> HolderExpirations {

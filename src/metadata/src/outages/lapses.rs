@@ -339,17 +339,10 @@ impl WatchedLeases {
 
 /// The latest expiration of an accepted lease of each holder.
 pub(super) fn latest_expirations(batch: &LeaseBatch) -> BTreeMap<NodeId, ClusterTime> {
-    let common = batch.common_expiration();
-    let on_common = batch
-        .holders_on_common()
-        .map(|(holder, _)| (holder, common.time()));
-    let own = batch.own_expirations();
     let mut latest = BTreeMap::<_, ClusterTime>::new();
-    for (holder, expiration) in
-        on_common.chain(own.map(|(id, expiration, _)| (id, expiration.time())))
-    {
+    for (holder, expiration, _) in batch.accepted_counts() {
         let known = latest.entry(holder).or_default();
-        *known = expiration.max(*known);
+        *known = expiration.time().max(*known);
     }
     latest
 }

@@ -199,21 +199,13 @@ impl KnownLeases {
     }
 
     fn served_count(&self) -> u64 {
-        let is_served = |holder: NodeId, expiration: HybridTimestamp| {
-            Some(holder) == self.id && expiration.time() > self.physical()
-        };
-        let mut count = 0;
-        for (holder, counts) in self.batch.holders_on_common() {
-            if is_served(holder, self.batch.common_expiration()) {
-                count += counts.on_common as u64;
-            }
-        }
-        for (holder, expiration, leases) in self.batch.own_expirations() {
-            if is_served(holder, expiration) {
-                count += leases as u64;
-            }
-        }
-        count
+        let served = self
+            .batch
+            .accepted_counts()
+            .filter(|(holder, expiration, _)| {
+                Some(*holder) == self.id && expiration.time() > self.physical()
+            });
+        served.map(|(.., count)| count as u64).sum()
     }
 
     fn set(&mut self, now: ClusterTime, node: Option<NodeLeases<'_>>) {
