@@ -67,6 +67,13 @@ fn spawn_child(test: &str, path: &Path) -> Child {
         .unwrap()
 }
 
+/// Runs a test in a process of its own, and asserts that it exists and passes.
+fn run_child(test: &str, path: &Path) {
+    let output = spawn_child(test, path).wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("1 passed"), "{text}");
+}
+
 #[test]
 fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     let directory = tempfile::tempdir().unwrap();
@@ -109,21 +116,37 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     assert_eq!(open(path).revision(), Ok(REVISIONS + 1));
 }
 
+/// The process of [`space_of_rewritten_pages_is_reused`]. Does nothing without [`DIRECTORY`].
+///
+/// sled reuses a segment only after all threads of the process have left the epoch in which it was
+/// written. A test that waits in a call of sled would delay that, so this process runs no other
+/// test.
+#[test]
+fn child_that_writes_small_rows() {
+    let Some(path) = std::env::var_os(DIRECTORY) else {
+        return;
+    };
+    let store = open_deferred(Path::new(&path));
+    for revision in 1..=60_000 {
+        put(&store, &format!("sizes/{revision:05}"), [7; 40]);
+        // sled also can't reuse a segment while its background writes lag behind. A sync waits for
+        // them, so with frequent syncs the size does not depend on the speed of the disk.
+        if revision % 500 == 0 {
+            store.sync().unwrap();
+        }
+    }
+}
+
 /// sled writes a page of small rows several times while it fills it. It reuses that space only
 /// because the store lets it clean its segments.
 #[test]
 fn space_of_rewritten_pages_is_reused() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open_deferred(directory.path());
-    for revision in 1..=60_000 {
-        put(&store, &format!("sizes/{revision:05}"), [7; 40]);
-        if revision % 10_000 == 0 {
-            store.sync().unwrap();
-        }
-    }
-    let size = disk_size(directory.path()).unwrap();
-    // The size varies: it is about 24 MB with the cleaning, and 31 MB without it.
-    assert!(size < 28_000_000, "{size} bytes");
+    let path = directory.path();
+    run_child("sled::history::child_that_writes_small_rows", path);
+    let size = disk_size(path).unwrap();
+    // The size is about 15 MB with the cleaning, and 23 MB without it.
+    assert!(size < 20_000_000, "{size} bytes");
 }
 
 #[test]
@@ -236,11 +259,8 @@ fn child_that_counts_written_bytes() {
 #[cfg(target_os = "linux")]
 fn large_values_are_written_less_than_twice() {
     let directory = tempfile::tempdir().unwrap();
-    let child = spawn_child(
+    run_child(
         "sled::history::child_that_counts_written_bytes",
         directory.path(),
     );
-    let output = child.wait_with_output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("1 passed"), "{text}");
 }
