@@ -99,6 +99,13 @@ fn deleted_epoch_interrupts_no_partition() {
 fn new_cluster_does_not_wait() {
     let run = run_with_operations(&[]);
     assert!(!is_reported(&run));
+    let is_suspicion = |event: &ClusterEvent| {
+        matches!(
+            event,
+            ClusterEvent::Driver(_, DriverEvent::UnstoredLeases(_))
+        )
+    };
+    assert_eq!(run.count(is_suspicion), 0);
     let first_served = run.result.measures.first_served.max().unwrap();
     assert!(
         first_served <= Duration::from_millis(1_500),
