@@ -150,6 +150,7 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--partitions 1,024", "`024` is not a number"),
         ("--nodes 0,3", "whole numbers from 1"),
         ("--age 1d,99y", "at most 50 years"),
+        ("--age old", "expected a duration"),
         ("timed.csv --nodes 1,2", "--nodes has no effect"),
         ("--leases 5 --sketches", "cannot be used with"),
         (". --data .", "cannot be used with"),

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::args::given::Given;
 use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
+use crate::args::usage::describe_source;
 use crate::basis::Basis;
 use crate::formats::compare::generator::Variation;
 use crate::formats::compare::sweep::{self, Point};
@@ -290,7 +291,7 @@ fn parse_leases(text: &str) -> Result<u32, String> {
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {
-    let age = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let age = humantime::parse_duration(text).map_err(|error| describe_source(&error))?;
     if age > MAX_AGE {
         return Err("the age must be at most 50 years".to_owned());
     }
