@@ -499,7 +499,8 @@ fn compare_shows_octets_against_json() {
     for [json, octet] in cases {
         assert_load_is_judged(octet);
         assert!(json["encoding"] == "json" && octet["encoding"] == "octet");
-        assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
+        let [json, octet] = [json, octet].map(|case| case["bytes"].as_u64().unwrap());
+        assert!(5 * octet < 4 * json, "octet: {octet} bytes, JSON: {json}");
     }
     assert_eq!(
         failure_of(run(&["compare", "--sketches", "--leases", "5"], b"")).0,

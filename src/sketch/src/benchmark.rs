@@ -1,8 +1,7 @@
-//! Key statistics for `leasehold compare --sketches` and the benchmark, and the work that both
-//! measure.
+//! The key statistics that `leasehold compare --sketches` measures, and the work that it times.
 //!
-//! The cases are those of Apache Druid's benchmark: few distinct keys of 99 bytes, each with
-//! weight 1.
+//! The cases are those of Apache Druid's benchmark: few distinct keys of 99 bytes, each with weight
+//! 1.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -14,13 +13,14 @@ use leasehold_format::model::lease::LoadReport;
 use crate::encoding::{Decoder, Encoding, SketchError, chunks};
 use crate::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 
-/// No sample reaches this limit.
+/// The memory limit for the generated statistics. It is so high that no case of the benchmark loses
+/// accuracy because of it.
 const MAX_STATISTICS_BYTES: usize = 1_000_000_000;
 
 /// Parameters of generated statistics.
 #[derive(Clone, Copy, Debug)]
 pub struct SketchSample {
-    /// What is collected.
+    /// Whether quantiles or distinct keys are collected.
     pub mode: StatisticsMode,
     /// Number of tables, at least 1.
     pub tables: usize,
@@ -29,7 +29,8 @@ pub struct SketchSample {
 }
 
 impl SketchSample {
-    /// Quantiles and distinct keys, of 1 and 1,000 tables, of 100,000 and 1,000,000 keys.
+    /// The eight cases of the benchmark: each combination of quantiles or distinct keys, 1 or 1,000
+    /// tables, and 100,000 or 1,000,000 keys.
     pub fn all() -> impl Iterator<Item = Self> {
         let sizes = [
             (1000, 100_000),
@@ -41,7 +42,7 @@ impl SketchSample {
         modes.flat_map(move |mode| sizes.map(|(tables, keys)| Self { mode, tables, keys }))
     }
 
-    /// The name of the mode in tables.
+    /// The name of the mode in the printed results.
     pub const fn kind(self) -> &'static str {
         match self.mode {
             StatisticsMode::Weight => "quantiles",
@@ -49,7 +50,7 @@ impl SketchSample {
         }
     }
 
-    /// Adds all keys to new statistics.
+    /// Generates the keys of this case, and returns their statistics.
     pub fn collect(self) -> Arc<KeySnapshot> {
         let distinct = (0..self.tables.max(5)).map(|number| {
             let table = number % self.tables;
@@ -73,7 +74,8 @@ impl SketchSample {
     }
 }
 
-/// Both sides of sending a snapshot in one encoding, without the network.
+/// The work that the benchmark times: encoding a node's key statistics, and decoding them again,
+/// without a network in between.
 #[derive(Debug)]
 pub struct SketchTransfer {
     snapshot: Arc<KeySnapshot>,
@@ -92,7 +94,7 @@ impl SketchTransfer {
         }
     }
 
-    /// The name of the encoding in tables.
+    /// The name of the encoding in the printed results.
     pub const fn name(&self) -> &'static str {
         match self.encoding {
             Encoding::Json => "json",
