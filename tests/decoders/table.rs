@@ -21,7 +21,7 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::pack::{self, PackedRow};
+use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
 use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums};
 use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
@@ -442,7 +442,7 @@ fn size_records() -> [SizeRecord; 3] {
 
 fn size_pack() -> Vec<u8> {
     let [full, _, delta] = size_records();
-    let rows = [(1, &full), (2, &delta), (3, &delta)].map(|(revision, row)| PackedRow {
+    let rows = [(1, &full), (2, &delta), (3, &delta)].map(|(revision, row)| PackedSizeRecord {
         time: HybridTimestamp::new(row.time.millis() + 2_500 * revision, 0).unwrap(),
         revision,
         value: row.encode().into(),

@@ -1,4 +1,9 @@
 //! `leasehold backup` and `leasehold restore`.
+//!
+//! A backup is one file with the value of every key of the store at one revision. It is read from a
+//! running instance, a data directory or an etcd. Restoring a real cluster begins a new generation
+//! of it (see `generation.rs`). A backup file or a data directory is first written under a
+//! temporary name, so that an interrupted command leaves nothing that looks complete.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, IsTerminal, Read, Write};
@@ -38,7 +43,8 @@ use crate::output::{self, CommandError, Context, count, counted, print_message};
 use crate::output_file::{self, already_exists};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 
-/// A node without a cluster id joins the first cluster that answers.
+/// The warning after a backup was restored as a copy with a new cluster id. It is needed because a
+/// node without `--cluster-id` joins the first cluster that answers, which may be the original.
 const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise, a node that\nreaches a \
  driver of the original cluster replaces the node of the same name.";
 
@@ -87,7 +93,8 @@ impl Backup {
             .flush()
             .map_err(|error| target.write_error(&name, error))?;
         let size = target.finish(&self.file, self.force)?;
-        // The file is kept, because the build that wrote the leases can restore it.
+        // If this build can't read the leases, the command fails only here, after the file is
+        // complete. The backup is still useful to the build that wrote the leases.
         contents.check_is_supported()?;
         if self.json {
             let mut document = contents.json("file", &name);
@@ -108,8 +115,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Why the target would not contain exactly the bytes of the backup. `restore` accepts no
-    /// others before or after them.
+    /// Returns the reason why a backup in the chosen file or stream could not be restored, if there
+    /// is one. `restore` needs exactly the bytes of the backup, with nothing before or after them.
     fn why_unrestorable(&self, to_stdout: bool) -> Option<&'static str> {
         let path = if to_stdout {
             Path::new("/dev/stdout")
@@ -140,7 +147,8 @@ impl Backup {
     }
 }
 
-/// Copies the data of a source. The data from an instance is verified during the copy.
+/// Writes a backup of `source` to `target`. A backup that comes from a running instance is verified
+/// while it is copied.
 fn copy(source: &Source, target: &mut BackupOutput, name: &str) -> Result<Contents, CommandError> {
     let mut progress = CopyProgress::new();
     let client = match source {
@@ -205,7 +213,7 @@ enum BackupOutput {
     Stdout(io::Stdout),
     /// A device or a named pipe.
     Device(File),
-    /// Gets its final name when the backup is complete.
+    /// A regular file. It has a temporary name until the backup is complete.
     TempFile(AtomicFile),
 }
 
@@ -412,7 +420,8 @@ impl Restore {
         })
     }
 
-    /// Takes the confirmation from the flags, or asks for it.
+    /// A restore is only safe if the old drivers are stopped, or if the copy gets a new cluster id.
+    /// Takes the operator's answer from the flags, or asks on the terminal.
     fn confirm(&self, id: ClusterId) -> Result<Confirmation, CommandError> {
         if self.new_cluster_id {
             Ok(Confirmation::NewClusterId)
@@ -454,7 +463,8 @@ fn restore_backup(
 pub(crate) struct NewDataDirectory {
     data: PathBuf,
     temp_directory: tempfile::TempDir,
-    /// The last field, because only empty directories are removed.
+    /// Removes the directories that were created for `data` if they are empty when it is dropped.
+    /// It must be the last field, so that `temp_directory` is removed first.
     _created: NewDirectories,
 }
 
@@ -520,12 +530,13 @@ fn rename_closed_store(from: &Path, to: &Path) -> io::Result<()> {
 /// Keys between two updates of the progress line.
 const KEYS_PER_UPDATE: u64 = 256;
 
-/// Shows the progress of a copy, and collects the records of the leases.
+/// Shows the progress of a backup or a restore. It also collects the stored snapshot and its
+/// deltas, so that it can count the leases at the end.
 struct CopyProgress {
     bar: ProgressBar,
     keys: u64,
     bytes: u64,
-    /// The snapshot (or `None`) and its deltas.
+    /// The stored snapshot of the leases, or `None` if none has been seen, followed by its deltas.
     leases: Vec<Option<Entry>>,
 }
 
@@ -582,8 +593,8 @@ struct Contents {
 }
 
 impl Contents {
-    /// Fails if another release has written the leases. A driver replaces damaged leases, but not
-    /// those.
+    /// Fails if the leases were written by another release, in a form that this build can't read.
+    /// Damaged leases are not an error here, because a driver replaces them.
     fn check_is_supported(&self) -> Result<(), CommandError> {
         match &self.leases {
             Err(error) if !error.is_loss() => Err(CommandError::Failed(format!(
@@ -605,7 +616,8 @@ impl Contents {
         )
     }
 
-    /// `path` is the value of the key `path_key`.
+    /// The counts as a JSON object. Its field `path_key` says where the data is, and has the value
+    /// `path`.
     fn json(&self, path_key: &str, path: &str) -> Value {
         json!({
             "revision": self.summary.revision,

@@ -1,4 +1,8 @@
 //! [`Basis`]: the settings on which an answer of `check`, `plan` or `compare` rests.
+//!
+//! A forecast is only as good as its settings, so every answer lists them. A setting is *assumed*
+//! if it is neither stored nor given by the user, and the answer marks it with `*`. This module
+//! also loads the existing cluster of `--data` or `--url`, from which a simulation can start.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use crate::output::{
 };
 use crate::query::{Client, Source, connect_or_open};
 
-/// The settings that the answers of simulations name.
+/// The settings that `check` and `plan` list at the end of their reports.
 pub(crate) const SIMULATED: &[&str] = &[
     "model",
     "nodes",
@@ -45,8 +49,9 @@ pub(crate) const SIMULATED: &[&str] = &[
     "clock-skew",
 ];
 
-/// The settings that follow from stored leases. Those of a file describe a new cluster, and don't
-/// override them.
+/// The settings that describe the size of a cluster. If a simulation starts from an existing
+/// cluster, that cluster determines them, and the values in a scenario or settings file are
+/// ignored.
 const SIZE: [&str; 8] = [
     "tables",
     "partitions",
@@ -93,8 +98,11 @@ impl ClusterArgs {
         self.url.clone().map(|url| ("url", url)).or(data)
     }
 
-    /// The selected cluster, which is not changed, or the defaults. Afterwards the caller must
-    /// handle signals.
+    /// Reads the cluster of `--url` or `--data` without changing it. Returns the default settings
+    /// if neither flag is given.
+    ///
+    /// The caller must install its own signal handler afterwards, because the one that removes the
+    /// temporary copy of the store does nothing once that copy is gone.
     pub(crate) fn load(&self) -> Result<Basis, CommandError> {
         if let Some(url) = &self.url {
             let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
@@ -111,7 +119,8 @@ impl ClusterArgs {
     }
 }
 
-/// A scenario, and the origins of its settings.
+/// What a simulation starts from: the scenario, and for each setting whether it was given, stored
+/// or assumed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Basis {
     pub scenario: Scenario,
@@ -121,7 +130,7 @@ pub(crate) struct Basis {
 impl Basis {
     /// The cluster of a running instance. `name` is used in messages.
     fn of_instance(client: &Client, name: &str) -> Result<Self, CommandError> {
-        // A backup has the record and the leases of one revision.
+        // Read a backup, because it has the cluster record and the leases of the same revision.
         let mut backup = BackupReader::new(client.stream("/v1/backup")?).context(name)?;
         let mut entries = Vec::new();
         while let Some(entry) = backup.next().context(name)? {
@@ -133,8 +142,11 @@ impl Basis {
         Self::of_stored(scenario_of_entries(&entries)?, name)
     }
 
-    /// The cluster of the data directory with this name. Closes the store. Afterwards the caller
-    /// must handle signals.
+    /// Reads the cluster from the store of a data directory, and closes the store. `name` is used
+    /// in messages.
+    ///
+    /// The signal handler that removes the temporary copy of the store does nothing afterwards, so
+    /// the caller must install its own.
     pub(crate) fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
         let stored = load_scenario(&*store)?;
         drop(store);
@@ -201,7 +213,8 @@ impl Basis {
         let mut config = self.scenario.config();
         let swarm = self.scenario.swarm.as_ref();
         if swarm.is_some_and(|swarm| swarm.draws("layout")) {
-            // Some of the seeds store deltas.
+            // The layout is random, so some of the seeds store deltas, and the settings for deltas
+            // do have an effect.
             config.store.layout = Layout::Delta;
         }
         for warning in self.settings.check_effects(&config)? {
@@ -220,7 +233,8 @@ impl Basis {
         self.to_last_section(names) + "\n"
     }
 
-    /// The lines with which an answer ends: these settings, with a mark on the assumed ones.
+    /// The last section of a report: the values of the settings in `names`, with `*` on the assumed
+    /// ones, and the notes on them.
     pub(crate) fn to_last_section(&self, names: &[&str]) -> String {
         let items = self
             .values(names)
@@ -269,7 +283,8 @@ impl Basis {
             .collect()
     }
 
-    /// The replicas if they differ, and what else is assumed for an answer with these settings.
+    /// The notes below the list of settings: the numbers of replicas if they differ between tables,
+    /// and assumptions that are not settings. `names` are the settings that the report lists.
     pub(crate) fn notes(&self, names: &[&str]) -> impl Iterator<Item = String> {
         let scenario = &self.scenario;
         let caveat = ForecastRules::of(scenario.model)
@@ -305,7 +320,8 @@ impl Basis {
         replicas.chain(assumptions.into_iter().flatten().map(str::to_owned))
     }
 
-    /// Adds the same to an answer in JSON, as `values`, `assumed` and `notes` in its `settings`.
+    /// Adds the settings in `names` to a JSON report, as `settings.values`, `settings.assumed` and
+    /// `settings.notes`.
     pub(crate) fn add_to_json(&self, names: &[&str], mut answer: Value) -> Value {
         let mut assumed = Vec::new();
         for (key, is_drawn) in self.keys(names) {
@@ -331,7 +347,8 @@ impl Basis {
         answer
     }
 
-    /// The keys with these names, and whether each seed draws their value.
+    /// The keys of the settings in `names`. The flag is true if each seed chooses the value of that
+    /// setting at random.
     fn keys(&self, names: &[&str]) -> impl Iterator<Item = (&'static Key, bool)> {
         let keys = names.iter().filter_map(|name| key_named(name));
         keys.map(|key| {

@@ -1,4 +1,7 @@
 //! The version, the features, the commit and the built-in scenarios of this build.
+//!
+//! The `leasehold` binary passes the commit and the scenarios to `program::main`, which stores them
+//! here for the commands.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,8 @@
 //! What `leasehold run` tells the user about the stored scenario.
+//!
+//! `run` keeps its scenario and its progress in the store, so a later run on the same data
+//! directory continues where the last one stopped. The functions here describe such a start: how
+//! far the scenario has got, whether it has already ended, and whether its file has changed.
 
 use std::time::Duration;
 
@@ -15,12 +19,13 @@ fn continued_source(plan: &SimulationStart) -> Option<&Source> {
     source.filter(|_| plan.previous == PreviousScenario::Continued)
 }
 
-/// A place in a scenario. The default is for a run without a scenario.
+/// How far `run` has got in its scenario. The default value stands for a run without a scenario.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Position {
     /// The cluster time that the scenario has run so far.
     pub reached: Duration,
-    /// How long the scenario waits for the driver before it goes on.
+    /// The cluster time for which the scenario still stands still, so that the driver of a
+    /// continued run can start.
     pub pause: Duration,
     /// The length of the scenario, if it has one.
     pub duration: Option<Duration>,
@@ -82,12 +87,12 @@ pub(crate) fn describe_end(plan: &SimulationStart) -> Option<String> {
     ))
 }
 
-/// The warning that the file of the continued scenario now has other contents. `flags` are the
-/// other keys that it may have.
+/// A warning if the file of the continued scenario has changed since the scenario was started.
+/// `flags` are the keys that the file may have besides its settings.
 pub(crate) fn describe_changed_file(plan: &SimulationStart, flags: &[&str]) -> Option<String> {
     let source = continued_source(plan)?;
     let checksum = source.checksum?;
-    // The stored scenario is complete, so its file may be deleted.
+    // A missing file is no reason to warn, because the store has the whole scenario.
     let path = source.path.as_ref().filter(|path| path.is_file())?;
     let file = scenarios::load(path.to_str()?, flags);
     if file.is_ok_and(|file| Source::checksum_of(&file.settings) == checksum) {

@@ -1,4 +1,8 @@
 //! `leasehold driver`: one placement driver of a cluster of real processes.
+//!
+//! The command opens the store, waits until it contains a cluster, and recovers the driver's state
+//! from it. It then runs the event loop and the HTTP server through `service.rs`, which it shares
+//! with `run`. The rules for granting and renewing leases are in the driver crate.
 
 use std::time::Duration;
 
@@ -19,8 +23,8 @@ use leasehold_metadata::start::{
 };
 
 use crate::args::ProtocolArgs;
-use crate::args::given::Given;
 use crate::args::shell::flag;
+use crate::args::user_settings::UserSettings;
 use crate::output::{CommandError, counted, print_message, warn};
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
@@ -65,7 +69,7 @@ pub(crate) struct DriverArgs {
 }
 
 impl DriverArgs {
-    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+    pub(crate) fn run(self, given: &UserSettings) -> Result<(), CommandError> {
         let live = self.service.log.start()?;
         check_real_settings(given)?;
         let is_in_memory = self.service.store.name() == "memory";
@@ -99,7 +103,8 @@ impl DriverArgs {
             )?;
         }
         match find_cluster(&*context.store.store) {
-            // Another driver may repair a shared record.
+            // The store has no usable cluster yet, so wait for one. That includes an unreadable
+            // cluster record in a shared store (etcd), because another driver may repair it.
             Err(error)
                 if matches!(error, StartError::Refused(_))
                     || (is_shared && matches!(error, StartError::Record(_))) =>
@@ -170,14 +175,16 @@ impl DriverArgs {
         context
             .runtime
             .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
-        // A real driver logs each warning, so these counts stay empty.
+        // A real driver logs every warning, even a repeated one, so it passes a `RepeatedWarnings`
+        // that counts nothing.
         context.run(event_loop, view, &RepeatedWarnings::default(), false)
     }
 }
 
-/// Refuses flags for the size of the cluster. Ignores such keys of a file, which `init` may read
-/// too.
-fn remove_size(given: &mut Given) -> Result<(), CommandError> {
+/// Removes the size of the cluster and the seed from a driver's settings, because only `init` sets
+/// them. As flags they are an error. In a settings file they are ignored, so that `init` and
+/// `driver` can share one file.
+fn remove_size(given: &mut UserSettings) -> Result<(), CommandError> {
     let size = ClusterConfig::keys().filter(|key| key.scope == Scope::Shape || key.name == "seed");
     for key in size {
         if let Some((name, value)) = given.flags.iter().find(|(name, _)| *name == key.name) {

@@ -1,4 +1,8 @@
 //! What `restore` and `init --cluster-id` share: they begin a new generation of a cluster.
+//!
+//! A new generation is only safe if all old drivers are stopped, and if the new drivers wait until
+//! the old leases have expired. This module asks the operator to confirm the first, and explains
+//! the length of the wait.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -22,7 +26,8 @@ pub(crate) struct GenerationArgs {
 }
 
 impl GenerationArgs {
-    /// The lines that say how long the first driver waits, and on what that rests.
+    /// The message that says how long the first driver of the new generation waits before it grants
+    /// leases, and which assumption about the old lease interval that time is based on.
     pub(crate) fn describe_wait(&self, wait: Duration) -> String {
         let wait = format!(
             "New leases wait for {} after the start of a driver",
@@ -55,8 +60,8 @@ fn parse_lease_interval(text: &str) -> Result<Duration, String> {
     Err(format!("expected a lease interval from {min} to {max}"))
 }
 
-/// Asks on the terminal whether the drivers of a cluster are stopped. With `offers_copy`, a copy is
-/// another answer.
+/// Asks on the terminal whether all drivers of the cluster are stopped. With `offers_copy`, the
+/// operator may instead choose to make a copy with a new cluster id.
 ///
 /// # Errors
 /// If the answer is no, or if there is no terminal.

@@ -1,4 +1,7 @@
 //! The list of commands in `leasehold --help`, and which flags the help of a command shows.
+//!
+//! The texts themselves are the doc comments of the clap types. The functions here rearrange them:
+//! they group the commands, shorten `-h`, and hide flags that a command can't use.
 
 use std::fmt::Write;
 use std::io;
@@ -22,7 +25,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Set up the shell", &["completions", "man"]),
 ];
 
-/// In the short help.
+/// Maximum number of examples that `-h` shows. `--help` shows all of them.
 const MAX_EXAMPLES: usize = 3;
 
 /// Lists the commands below the headings of [`GROUPS`]. clap has only one heading for commands.
@@ -140,7 +143,8 @@ pub(crate) fn abridge_run(program: Command) -> Command {
         run.after_long_help(format!("{note}\n\n{examples}"))
             .mut_args(|flag| match flag.get_long() {
                 Some(name) if NAMED.contains(&name) => flag.hide(true),
-                // The later sentences of these settings list their values.
+                // These two settings keep their full help, because the sentences after the first
+                // one list the possible values.
                 Some("balance" | "layout") => flag,
                 _ if flag.get_help_heading() == Some(settings::HEADING) => flag.long_help(None),
                 _ => flag,
@@ -165,13 +169,14 @@ pub(crate) fn print_compact(help: &StyledStr) -> io::Result<()> {
         }
         previous = line;
     }
-    // clap removes the colours if the output has none.
+    // Print through clap, because it removes the colour codes if the output does not support them.
     Command::new("leasehold")
         .override_help(compact)
         .print_help()
 }
 
-/// A command without its hidden flags, which the completion scripts would offer.
+/// A copy of a command without its hidden flags, for generating completion scripts, which would
+/// otherwise offer these flags.
 pub(crate) fn without_hidden(command: &Command) -> Command {
     let flags: Vec<_> = command
         .get_arguments()

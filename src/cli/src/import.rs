@@ -1,4 +1,8 @@
 //! `leasehold import`: creates a data directory from a cluster of Apache Ignite 3.
+//!
+//! The crate `leasehold-ignite` does the conversion. This module opens the inputs, tells a dump
+//! from a single batch, and prints the summary. Afterwards, commands such as `plan`, `sizes` and
+//! `outages` work on the imported cluster.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -292,7 +296,8 @@ fn describe(summary: &Summary, data: &str) -> String {
     format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan{data}`.\n")
 }
 
-/// A row for each zone, and one for all tables with the same size.
+/// The printed list of what was imported. Each distribution zone gets its own line, and tables with
+/// equal numbers of partitions and replicas share one.
 fn list_objects(objects: &[ObjectSummary]) -> String {
     let mut rows = Vec::new();
     let mut tables = BTreeMap::new();

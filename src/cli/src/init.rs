@@ -1,4 +1,8 @@
 //! `leasehold init`: creates a cluster of real processes.
+//!
+//! It stores the cluster record, with the id, the tables and the settings, without which a driver
+//! grants no leases. It writes to the store itself, or sends the request to a driver that is
+//! waiting on an empty store.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -14,8 +18,8 @@ use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
-use crate::args::given::Given;
 use crate::args::shell::{data_flag, flag};
+use crate::args::user_settings::UserSettings;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::live;
 use crate::output::{self, CommandError, counted};
@@ -74,7 +78,7 @@ pub(crate) struct Init {
 }
 
 impl Init {
-    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+    pub(crate) fn run(self, given: &UserSettings) -> Result<(), CommandError> {
         live::abort_on_signal()?;
         check_real_settings(given)?;
         let request = InitRequest {
@@ -85,8 +89,9 @@ impl Init {
             change_cluster: self.change_cluster,
         };
         if !self.change_cluster {
-            // In a request all settings have the same origin, so those of a file don't follow the
-            // flags.
+            // The request does not say whether a setting came from a file or from a flag, so the
+            // values of a file are not adapted to the flags. The timings are therefore checked as
+            // the request has them.
             given.check_timings(&request.validate()?, Surroundings::REAL)?;
             check_new_cluster(given, Surroundings::REAL)?;
         }
@@ -150,12 +155,13 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
     let _directories = new_data.map(recovery::create_directory).transpose()?;
     let remove_new_store = || {
         if let Some(data) = new_data {
-            // The first error is the one to report.
+            // A failure to clean up is ignored, so that it does not hide the error that made the
+            // cleanup necessary.
             let _ = fs::remove_dir_all(store_path(data));
         }
     };
-    // Another process may have created the store at the same time. It then has the lock, or has
-    // written to it.
+    // After a failure, remove the new store only if it is ours. Another process may have created it
+    // at the same time, in which case that process holds its lock or has already written to it.
     let open = recovery::open(kind, Speed::Times(1.0)).inspect_err(|error| {
         if !matches!(error, DaemonError::InUse(_)) {
             remove_new_store();

@@ -1,4 +1,8 @@
 //! Input files of commands: a file or standard input, and the payload in it.
+//!
+//! The *payload* is an encoded batch without the header that leasehold puts before it in the store.
+//! Inputs that are read into memory have a size limit, because they can be endless pipes or
+//! devices.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -13,13 +17,14 @@ use leasehold_stores::backup::is_backup;
 use crate::args::shell::flag;
 use crate::output::{CommandError, Context, warn};
 
-/// More than 5,000,000 leases in the largest format.
+/// The largest input that is read into memory. It is enough for more than 5,000,000 leases in the
+/// largest format.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// Largest file with a report or a password.
 pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
 
-/// More than 100,000 operations.
+/// The largest scenario or `--config` file. It is enough for more than 100,000 operations.
 pub(crate) const MAX_SCENARIO_BYTES: u64 = 16 << 20;
 
 /// Reads a text file of at most `max_bytes`, without its byte order mark.
@@ -49,7 +54,7 @@ impl Input {
         Self { path }
     }
 
-    /// Its name for messages.
+    /// The name of the input in messages: its path, or "standard input".
     pub(crate) fn name(&self) -> String {
         if self.is_stdin() {
             "standard input".to_owned()
@@ -98,7 +103,8 @@ pub(crate) fn suggest_data_flag(directory: &Path) -> String {
     )
 }
 
-/// Names the right command for the files of leasehold that are not batches.
+/// Fails if `bytes` are a delta or a backup instead of a batch. The error names the command that
+/// can read such a file.
 pub(crate) fn refuse_delta_or_backup(name: &str, bytes: &[u8]) -> Result<(), CommandError> {
     if codec::is_delta(bytes) {
         let why = "this is a delta, which has only changes: `leasehold inspect` shows it, \
@@ -117,7 +123,8 @@ pub(crate) struct Payload {
     name: String,
     bytes: Vec<u8>,
     format: Option<Format>,
-    /// Length of the stored record's header, or 0.
+    /// The length in bytes of the header that leasehold stores before a batch, or 0 if the input
+    /// has no header.
     pub(crate) header_size: usize,
 }
 
@@ -154,7 +161,7 @@ impl Payload {
         Ok(payload)
     }
 
-    /// Bytes, including the header.
+    /// The size of the input in bytes, including the header.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -164,7 +171,8 @@ impl Payload {
         self.bytes.get(self.header_size..).unwrap_or_default()
     }
 
-    /// Decodes the leases. Ambiguous leases are an error if `strict`, else a warning.
+    /// Decodes the leases. If a lease can be decoded in more than one way, that is an error with
+    /// `strict`, and otherwise a warning.
     pub(crate) fn decode(&self, strict: bool) -> Result<Decoded, CommandError> {
         let decoded = match self.format {
             Some(format) => codec::decode_as(format, self.payload()),

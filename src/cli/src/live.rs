@@ -104,8 +104,9 @@ impl LogArgs {
         self.start_with(None)
     }
 
-    /// Like [`start`](Self::start), but `repeated` counts the repetitions of warnings, and these
-    /// are not logged. A user who has chosen a filter or a format gets all of them.
+    /// Like [`start`](Self::start), but a warning that repeats is logged only once, and `repeated`
+    /// counts the repetitions. If the user has chosen a log filter or the JSON format, every
+    /// warning is logged.
     pub(crate) fn start_with(
         &self,
         repeated: Option<RepeatedWarnings>,
@@ -135,13 +136,14 @@ impl LogArgs {
         };
         output_queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
-        // Messages above this level are dropped at once. sled has several for each row that it
-        // touches.
+        // Find the most verbose level that the filter allows, so that more verbose messages are
+        // dropped early. sled logs several of them for each key that it touches.
         let levels = filter.iter().map(|(_, level)| level);
         let max_level = levels.chain(filter.default_level()).max();
         let lines = tracing_subscriber::fmt()
             .with_max_level(max_level.unwrap_or(LevelFilter::OFF))
-            // It reports a failed write to standard error, and panics if that fails as well.
+            // If this were on, the logger would report a failed write on standard error, and panic
+            // if that failed as well.
             .log_internal_errors(false);
         match self.log_format {
             LogFormat::Text => {
@@ -209,10 +211,11 @@ pub(crate) fn abort_on_signal() -> Result<(), CommandError> {
 /// A temporary file or directory, and its parent if that is to be removed too when it is empty.
 type Temporary = (PathBuf, Option<PathBuf>);
 
-/// What a signal removes.
+/// The temporary files and directories that are removed if a signal ends the process.
 static TEMPORARY: Mutex<Vec<Temporary>> = Mutex::new(Vec::new());
 
-/// Attempts to remove a directory while another thread may still create files in it.
+/// How often the signal handler tries to remove a temporary directory. An attempt can fail because
+/// another thread is still creating files in it.
 const MAX_REMOVE_ATTEMPTS: u32 = 10;
 
 /// From now on, a signal removes this file or directory before it ends the process, and then
@@ -220,6 +223,7 @@ const MAX_REMOVE_ATTEMPTS: u32 = 10;
 pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(), CommandError> {
     let mut temporary = TEMPORARY.lock().unwrap_or_else(PoisonError::into_inner);
     temporary.push((path.to_owned(), parent.map(Path::to_owned)));
+    // An earlier call has installed the handler, which removes everything in the list.
     if temporary.len() > 1 {
         return Ok(());
     }
@@ -239,14 +243,15 @@ pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(),
     })
 }
 
-/// Does not return if a signal is removing files. That can make a command fail, but the signal
-/// decides the exit code.
+/// Blocks until the process exits if the signal handler is removing temporary files, and otherwise
+/// returns at once. The removal can make the running command fail, but the exit code must be that
+/// of the signal.
 pub(crate) fn wait_for_removal() {
     drop(TEMPORARY.lock());
 }
 
-/// Undoes [`remove_on_signal`] after the files are gone. Another handler must end the process from
-/// now on.
+/// Undoes [`remove_on_signal`] once the temporary files are gone. Its handler then no longer ends
+/// the process at a signal, so the caller must install another one.
 pub(crate) fn forget_temporary_files() {
     TEMPORARY
         .lock()

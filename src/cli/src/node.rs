@@ -1,4 +1,8 @@
 //! `leasehold node`: runs one node as a separate process.
+//!
+//! It wraps the node that programs can also embed as a library, and adds an HTTP server, through
+//! which a service on the same machine gets its fencing tokens. The first signal makes the node
+//! hand over its leases before it ends.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -7,7 +7,7 @@ use leasehold_metadata::outages::Outage;
 
 use crate::output::{Table, count, short_duration};
 
-/// Width of the column of nodes that fits 80 columns.
+/// The widest that the column of node names can be if the table is to fit into 80 columns.
 const MAX_NODES_WIDTH: usize = 12;
 
 /// Formats a duration: `45 ms`, `6.1 s`, `2m 7s`.
@@ -31,8 +31,9 @@ pub(crate) fn marked_duration(outage: &Outage, now: ClusterTime) -> String {
     format!("{mark}{}", duration(outage.duration(now)))
 }
 
-/// One line for each outage, and the meaning of its marks. `begin` is the title of the column of
-/// the begin, and how to write a time. An outage that has not ended counts until `now`.
+/// A table with one line for each outage, followed by a legend of its marks. `begin` has the title
+/// of the column with the start times, and the function that formats them. The duration of an
+/// outage that has not ended is counted until `now`.
 pub(crate) fn outage_table(
     outages: &[Outage],
     begin: (&str, &dyn Fn(ClusterTime) -> String),

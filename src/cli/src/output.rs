@@ -1,4 +1,8 @@
 //! Output of commands: results and JSON on standard output, messages and errors on standard error.
+//!
+//! All commands print through this module, which keeps messages above the status line and escapes
+//! control characters. It also has [`CommandError`], which decides the exit code, and [`Table`] for
+//! printed tables.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -162,7 +166,7 @@ impl Write for BlockingWriter {
 }
 
 fn print_above_status(message: &str) {
-    // An error is ignored: standard error is closed as well.
+    // If standard error can't be written, there is nowhere left to report that.
     let _ = EscapingWriter(MessageWriter).write_all(format!("{message}\n").as_bytes());
 }
 
@@ -307,7 +311,8 @@ impl<'a, T> Table<'a, T> {
         self
     }
 
-    /// Removes the last column unless it is shown. For the columns of `--wide`.
+    /// Removes the column that was added last, unless `is_shown`. This makes a column optional, for
+    /// example one that only `--wide` shows.
     pub(crate) fn only_if(mut self, is_shown: bool) -> Self {
         if !is_shown {
             self.columns.pop();
@@ -369,7 +374,7 @@ pub(crate) fn precise_duration(time: Duration) -> String {
     }
 }
 
-/// [`rounded_time`] of microseconds.
+/// Formats a time in microseconds like [`rounded_time`], which takes seconds.
 pub(crate) fn rounded_micros(micros: f64) -> String {
     rounded_time(micros / 1e6)
 }

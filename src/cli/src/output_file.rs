@@ -57,7 +57,8 @@ pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), Comman
 /// Refuses a file or a directory that is in a store or would be created there, and the instance
 /// file of a data directory.
 pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
-    // Each link counts, because a store's `db` can be a link to another disk.
+    // Check every step of a chain of symbolic links, not only its target, because a store's `db`
+    // file can itself be a link to another disk.
     if is_database_file(path) || link_chain(path).any(|path| belongs_to_store(&path)) {
         return Err(CommandError::Usage(format!(
             "{} belongs to a store.\nWriting there could destroy the store: choose another place",
@@ -83,8 +84,8 @@ pub(crate) fn is_stdout(file: &Path) -> bool {
     file == Path::new("-") || shares_stream(file, "/dev/stdout")
 }
 
-/// Whether the bytes of a file would be mixed with those of a standard stream, which is given by
-/// its device.
+/// Whether writing to `file` would mix its bytes with those of a standard stream. `device` names
+/// the stream, for example `/dev/stderr`.
 pub(crate) fn shares_stream(file: &Path, device: &str) -> bool {
     is_same_file(file, Path::new(device)) && !discards_data(file)
 }

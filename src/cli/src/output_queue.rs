@@ -1,5 +1,8 @@
-//! A queue in front of standard error, for long-running commands. A full pipe or a stopped terminal
-//! then blocks only the thread of the queue, and costs lines instead of leases.
+//! A queue in front of standard error, for long-running commands.
+//!
+//! A write to a full pipe or a stopped terminal blocks. If that happened in the event loop of a
+//! driver or a node, leases would lapse. With the queue, only the queue's own thread blocks, and
+//! log lines are dropped once the queue is full.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -12,7 +15,7 @@ use leasehold_daemon::server::metrics::DROPPED_LOG_LINES;
 use leasehold_embed::clock::monotonic;
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder};
 
-/// Further lines are dropped. About 2 MB.
+/// The capacity of the queue, about 2 MB of text. Further lines are dropped while it is full.
 const MAX_QUEUED_LINES: usize = 8_192;
 
 /// How long a command that ends waits for the reader of an output.
@@ -20,10 +23,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
 
-/// Number of queued or dropped lines, and of running threads of [`spawn`].
+/// The number of enqueued lines that have not been written, plus the running threads of [`spawn`].
+/// Dropped lines stay in this count, so [`flush`] compares it with their number.
 static UNFINISHED: AtomicUsize = AtomicUsize::new(0);
 
-/// An output that counts its lines as finished.
+/// Wraps the output of the queue, and decrements [`UNFINISHED`] after each write.
 struct Output<W>(W);
 
 impl<W: Write> Write for Output<W> {
@@ -79,7 +83,8 @@ pub(crate) fn flush() {
     }
 }
 
-/// Waits for `write` for 2 s at most. It then continues until the process ends.
+/// Runs `write` on another thread, and waits for its result for at most 2 s. After that it returns
+/// `None`, and leaves the thread running until the process ends.
 pub(crate) fn with_timeout<T: Send + 'static>(
     write: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {

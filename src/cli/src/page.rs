@@ -1,6 +1,8 @@
 //! [`Page`]: a report as one HTML file, and the parts of its charts and tables.
 //!
 //! Positions in a chart are percentages, so that its text keeps its size on a narrow screen.
+//!
+//! `check`, `plan` and `compare` use it for `--html`.
 
 /// The page of `--html`.
 pub(crate) struct Page<'a> {

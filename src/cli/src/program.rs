@@ -1,4 +1,8 @@
 //! [`main`]: parses the command line, and runs a command.
+//!
+//! Each command is a clap type in its own module, with a method `run`. This module lists the
+//! commands, adds the flags and help texts that are built at run time, and turns the result into an
+//! exit code.
 
 use std::ffi::OsStr;
 use std::panic;
@@ -12,8 +16,8 @@ use leasehold_format::model::time::WallTime;
 use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::files::NamedFiles;
-use crate::args::given::{Given, flag_names};
 use crate::args::usage;
+use crate::args::user_settings::{UserSettings, flag_names};
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
 use crate::driver::DriverArgs;
@@ -81,8 +85,9 @@ enum Command {
 }
 
 impl Command {
-    fn run(self, given: Given) -> Result<(), CommandError> {
-        // A node takes its time from the drivers.
+    fn run(self, given: UserSettings) -> Result<(), CommandError> {
+        // Only `node` can run with a wrong date on this machine, because it takes its time from the
+        // drivers.
         if !matches!(self, Self::Node(_)) {
             check_wall_clock()?;
         }
@@ -118,7 +123,7 @@ impl Command {
 /// Checks that timestamps can represent the machine's time. With a time before 1970, sled would
 /// also panic.
 fn check_wall_clock() -> Result<(), CommandError> {
-    /// Timestamps end in the year 6429.
+    /// A round date safely before the year 6429, in which timestamps overflow.
     const END_OF_YEAR_6000: WallTime = WallTime::from_millis(127_206_115_200_000);
 
     let time = match wall_clock().floor_millis() {
@@ -144,7 +149,8 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             live::wait_for_removal();
-            // A full queue would drop the error.
+            // Let the queue of log lines drain first, because a full queue would drop the error
+            // message.
             output_queue::flush();
             error.report()
         }
@@ -166,7 +172,8 @@ fn hide_caught_panics_of_sled() {
     }));
 }
 
-/// The command line. A negative number is a value, not a flag: the error is then that of the value.
+/// Builds the clap definition of the whole command line. A negative number is parsed as a value, so
+/// that the error says that the value is invalid, and not that the flag is unknown.
 fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
         let command = compare::describe_settings(args::settings::add_flags(command));
@@ -180,13 +187,13 @@ fn program() -> clap::Command {
 
 /// Parses the command line and its settings files. Prints errors, `--help` and
 /// `--version`, and then returns the exit code.
-fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
+fn parse_arguments() -> Result<(Arguments, UserSettings), ExitCode> {
     let mut program = help::abridge_run(args::environment::remove_unused(program()));
     let matches = program
         .clone()
         .try_get_matches()
         .map_err(|error| print_clap_error(with_data_tip(error, &program)))?;
-    let mut given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
+    let mut given = UserSettings::read(&mut program, &matches).map_err(CommandError::report)?;
     let matches = program.try_get_matches().map_err(print_clap_error)?;
     let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
     if let Some((_, matches)) = matches.subcommand() {

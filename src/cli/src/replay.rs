@@ -1,4 +1,8 @@
 //! `leasehold replay`: sends the client requests of a file to their leaseholders.
+//!
+//! The nodes count the requests in their key statistics, which `leasehold hot` shows. A *row* here
+//! is one line of the CSV file. This module asks a driver which node holds which partition, and
+//! prints the progress and the result, while `Transfer` sends the rows.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -137,7 +141,8 @@ impl Replay {
 }
 
 fn fetch_routes(driver: &Client) -> Result<Routes, CommandError> {
-    /// A page has at least 250,000 partitions, so the largest cluster has 68.
+    /// Ends the loop if the pages never end. A full page has at least 250,000 partitions, so even
+    /// the largest cluster needs only 68 pages.
     const MAX_PAGES: usize = 100;
 
     let fetch_page = |query: &[(&str, &str)]| driver.get_with("/v1/tables", &query, parse_tables);
@@ -215,7 +220,8 @@ async fn send_rows(
     };
     let early_end = result.map_err(|error| describe(error, name))?;
     Ok(match (early_end, first_signal) {
-        // The transfer can end before it has seen the stop.
+        // After a signal, report the signal even if the transfer finished before it saw the request
+        // to stop.
         (None | Some(ReplayError::Stopped), Some(signal)) => Some(CommandError::Stopped(signal)),
         (early_end, _) => early_end.map(|error| describe(error, name)),
     })
@@ -239,7 +245,8 @@ fn show(event: Event, bar: &ProgressBar) {
     }
 }
 
-/// Adds the name of the file, or the flag that helps.
+/// Converts an error of the transfer, and adds the name of the file or node that it concerns. If a
+/// node has refused the token, it also adds a hint.
 fn describe(error: ReplayError, file: &str) -> CommandError {
     match error {
         ReplayError::Input(error) => CommandError::with_context(file, error),

@@ -1,4 +1,9 @@
 //! `leasehold run`: a simulated cluster.
+//!
+//! The drivers, nodes and network are simulated in this process, but the batches go to a real
+//! store, and the dashboard and the HTTP API are the real ones. This module combines the command
+//! line with the stored scenario, if there is one, and then starts the event loop through
+//! `service.rs`.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -27,7 +32,6 @@ use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
 use serde_json::json;
 
-use crate::args::given::Given;
 use crate::args::leases::LeasesArgs;
 use crate::args::operations::{
     EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
@@ -35,6 +39,7 @@ use crate::args::operations::{
 use crate::args::settings::has_flag;
 use crate::args::shell::{flag, quoted};
 use crate::args::store::STORE_HELP;
+use crate::args::user_settings::UserSettings;
 use crate::continuation::{self, Position};
 use crate::live;
 use crate::output::{
@@ -44,8 +49,8 @@ use crate::repeated_warnings::RepeatedWarnings;
 use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
 
-/// A run at full speed that stores more bytes than this says so first. sled writes about three
-/// times as much to the disk.
+/// If a run at full speed will store more bytes than this, it prints a note before it starts. sled
+/// writes about three times as much to the disk.
 const LARGE_RUN_BYTES: f64 = 1e9;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -99,10 +104,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// `flags` are the keys that a scenario file may have in addition to its settings.
-    pub(crate) fn run(self, mut given: Given, flags: &[&str]) -> Result<(), CommandError> {
+    /// Runs the simulation until it ends or is interrupted. `flags` are the keys that a scenario
+    /// file may have in addition to its settings.
+    pub(crate) fn run(self, mut given: UserSettings, flags: &[&str]) -> Result<(), CommandError> {
         let repeated = RepeatedWarnings::default();
-        // The log of a service must have each warning at its time.
+        // Hide repeated warnings only on a terminal or at full speed. Otherwise the run may be a
+        // service, whose log must show each warning when it happens.
         let omits_repetitions = io::stderr().is_terminal() || self.speed == Speed::Max;
         let live = self
             .service
@@ -188,12 +195,14 @@ impl Run {
         context.run(event_loop, view, &repeated, self.json)
     }
 
-    /// Plans the run with the operations of `--do`, and with the end that `check` gives its
-    /// scenario. Both depend on the settings of the stored cluster, which a first plan provides.
+    /// Works out how the run starts, without writing to the store. It adds the operations of
+    /// `--do`, and gives a scenario that has a `heal` but no duration the same end as `check`
+    /// would. Both depend on the settings of the stored cluster, so it plans once to get these, and
+    /// then again.
     fn plan(
         &self,
         store: &dyn Metastorage,
-        given: &Given,
+        given: &UserSettings,
     ) -> Result<SimulationStart, CommandError> {
         let mut plan = self.plan_as_given(store, given)?;
         let adds_operations =
@@ -207,8 +216,8 @@ impl Run {
         if adds_operations {
             let end = self.run_for.or(scenario.duration).unwrap_or(Duration::MAX);
             let (end, advice) = match scenario.heal {
-                // Unlike in `check`, --for only interrupts a scenario, and does not move its
-                // `heal`.
+                // A longer `--for` would not help here. Unlike in `check`, it does not move the
+                // scenario's `heal`, at which all operations end.
                 Some(heal) if heal <= end => (heal, "give an earlier `at`"),
                 _ => (end, EARLIER_OR_LONGER),
             };
@@ -229,7 +238,7 @@ impl Run {
     fn plan_as_given(
         &self,
         store: &dyn Metastorage,
-        given: &Given,
+        given: &UserSettings,
     ) -> Result<SimulationStart, CommandError> {
         let unnamed = (!self.operations.texts.is_empty()).then(|| Source {
             name: UNNAMED.to_owned(),
@@ -245,7 +254,8 @@ impl Run {
         let mut plan = SimulationStart::plan(store, &given.settings, &options, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?;
         check_balance(&plan)?;
-        // The delays pass in cluster time, so that they have the same effect at each speed.
+        // Add the delays of `--store-faults` to the simulated store instead of sleeping in real
+        // time, so that they have the same effect at every `--speed`.
         let faults = self.service.store_faults.unwrap_or_default();
         let network = &mut plan.scenario.network;
         network.slow_down_store(faults.latency, faults.max_jitter);
@@ -256,7 +266,7 @@ impl Run {
     }
 
     /// Validates the settings of a simulated cluster that is not stored yet.
-    fn check_new_simulation(&self, mut given: Given) -> Result<(), CommandError> {
+    fn check_new_simulation(&self, mut given: UserSettings) -> Result<(), CommandError> {
         self.leases.apply(&mut given.settings, None)?;
         let surroundings = Scenario::from_settings(&given.settings)?.surroundings();
         check_new_cluster(&given, surroundings)?;
@@ -264,9 +274,10 @@ impl Run {
     }
 }
 
-/// The command with which `check` simulates the same cluster and scenario. It has a flag for each
-/// chosen setting that differs from the scenario's own, also if an earlier run has chosen it.
-fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> String {
+/// The `leasehold check` command line that simulates the same cluster and scenario. It has a flag
+/// for each setting that the user has changed from the scenario's value, in this run or in an
+/// earlier one.
+fn check_command(plan: &SimulationStart, given: &UserSettings, flags: &[&str]) -> String {
     let source = plan.definition.source.as_ref();
     let name = source.map_or("steady", |source| &source.name);
     let mut command = "leasehold check".to_owned();
@@ -282,7 +293,8 @@ fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> Strin
     for key in keys().filter(|key| has_flag("check", key)) {
         let origin = plan.start.settings.origin(key.name);
         let is_chosen = match key.name {
-            // It includes the delays of `--store-faults`.
+            // Always compare this setting, because `--store-faults` can have added delays to it
+            // without the user setting it.
             "store-latency" => true,
             "nodes" if changes_nodes => origin == Origin::Flag,
             _ => origin >= Origin::Stored,
@@ -319,8 +331,9 @@ fn describe_renewals(scenario: &Scenario) -> String {
     }
 }
 
-/// How much a run will store in whole batches, if that is a lot: always for `naive`, and otherwise
-/// for a long run at full speed. The estimate is that of `plan`.
+/// A note on how many bytes the run will store, or `None` if that is not worth a note. A run
+/// without deltas gets one if its format is `naive`, or if it is a long run at full speed. The
+/// estimate is the one that `plan` makes.
 fn describe_large_writes(
     recovered: &Recovered<SimulatedCluster>,
     speed: Speed,

@@ -94,8 +94,8 @@ fn is_built_in(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// The source of a loaded scenario. `None` for a file without operations and without an end, which
-/// only has settings.
+/// The name, path and checksum of a loaded scenario, which `run` stores so that it can continue the
+/// scenario later. `None` for a file that has only settings, without operations or an end.
 pub(crate) fn source(name: &str, file: &SettingsFile) -> Option<Source> {
     let is_scenario = ["operation", "duration", "heal"]
         .iter()
@@ -114,7 +114,8 @@ pub(crate) fn absolute_path(path: &Path) -> Option<PathBuf> {
     (path.is_file() && path.to_str().is_some()).then_some(path)
 }
 
-/// Loads a built-in scenario by name, or a file by path. It may also have the keys `flags`.
+/// Loads a built-in scenario by name, or a file by path. `flags` are the keys that the file may
+/// have in addition to its settings.
 pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandError> {
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
     let text = match find(name) {

@@ -1,4 +1,8 @@
 //! What `run` and `driver` share: flags, the store, the server and the thread of the event loop.
+//!
+//! Both commands start in the same way. [`ServiceArgs::prepare`] opens the port and the store, the
+//! command recovers its state from the store, and [`ServiceContext::run`] then runs the event loop
+//! and the HTTP server until the end.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,9 +36,9 @@ use tokio::sync::oneshot;
 use tracing::info;
 
 use crate::args::AccessArgs;
-use crate::args::given::Given;
 use crate::args::shell::DEFAULT_DATA;
 use crate::args::store::StoreArgs;
+use crate::args::user_settings::UserSettings;
 use crate::continuation::Position;
 use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
@@ -87,14 +91,15 @@ impl ServiceArgs {
         let mut access = self.access.access()?;
         let kind = self.store.kind(&self.data)?;
         access.store_tls = kind.certificates().unwrap_or_default();
-        // The settings of a stored cluster are known when the store is open. A new one gets no
-        // directory if they are invalid.
+        // Validate the settings of a new cluster now, so that invalid ones leave no directory
+        // behind. Those of a stored cluster can only be checked once the store is open.
         if kind == StoreKind::Memory
             || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
         {
             check_new()?;
         }
-        // First, so that a signal during the start also ends the process cleanly.
+        // Catch signals before the store is opened, so that a signal during the start also ends the
+        // process cleanly.
         let (runtime, signals) = live::start_runtime(2)?;
         let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
         if let Some(data) = self.directory() {
@@ -119,7 +124,8 @@ impl ServiceArgs {
         })
     }
 
-    /// Creates the event loop and its view. `command` is the name of this command.
+    /// Creates the event loop, and the `View` through which the HTTP server and the status line
+    /// read its state. `command` is `run` or `driver`.
     pub(crate) fn event_loop(
         &self,
         context: &ServiceContext,
@@ -145,7 +151,8 @@ impl ServiceArgs {
         info!(seed = settings.seed, speed = %speed, store = status.store, "leasehold {}", status.version);
         let store = match self.store_faults {
             Some(mut faults) => {
-                // A simulation has added the delays to its simulated store.
+                // `run` has already added these delays to its simulated store, in cluster time. The
+                // real store must not wait for them again.
                 if recovered.machine.is_simulated() {
                     faults.latency = Duration::ZERO;
                     faults.max_jitter = Duration::ZERO;
@@ -186,7 +193,7 @@ impl ServiceArgs {
 
 /// Validates the settings of a cluster that is not stored yet.
 pub(crate) fn check_new_cluster(
-    given: &Given,
+    given: &UserSettings,
     surroundings: Surroundings,
 ) -> Result<(), CommandError> {
     let mut settings = given.settings.clone();
@@ -194,14 +201,14 @@ pub(crate) fn check_new_cluster(
         settings.add_real_defaults()?;
     }
     let config = settings.to_config()?;
-    // The start repeats the warnings as its notes.
+    // Only the errors matter here. The warnings are printed later, when the cluster starts.
     settings.check_effects(&config)?;
     given.check_timings(&settings, surroundings)?;
     config.validate().map_err(|error| given.error(error))
 }
 
-/// Checks that the settings need no simulation.
-pub(crate) fn check_real_settings(given: &Given) -> Result<(), CommandError> {
+/// Refuses a scenario, and settings that only a simulated cluster supports.
+pub(crate) fn check_real_settings(given: &UserSettings) -> Result<(), CommandError> {
     if given.scenario.is_some() {
         return Err(CommandError::Usage(
             "`scenario` needs a simulated cluster: remove it, or use `leasehold run`".to_owned(),
@@ -219,7 +226,7 @@ pub(crate) struct ServiceContext {
     pub runtime: Runtime,
     signals: Signals,
     listener: TcpListener,
-    /// URL of `listener`.
+    /// The URL at which clients on this machine reach the server.
     pub url: String,
     pub access: Access,
     pub store: OpenStore,
@@ -235,9 +242,11 @@ pub(crate) struct ServiceContext {
 }
 
 impl ServiceContext {
-    /// Deletes expired history if the disk is nearly full, and defragments a file that is mostly
-    /// free. On a full disk this must come before the first write. It first calls `plan`, so that a
-    /// start which is refused changes nothing.
+    /// Deletes expired history if the disk is nearly full, and defragments sled's file if it is
+    /// mostly free space. On a full disk this must come before the first write.
+    ///
+    /// Before it changes anything, it calls `plan` to validate the settings, so that a start with
+    /// invalid settings leaves the store as it was.
     pub(crate) fn reclaim_space(
         mut self,
         speed: Speed,
@@ -339,7 +348,7 @@ impl ServiceContext {
             match result {
                 // After a failed write sled may hang when it is dropped.
                 Err(DaemonError::StoreFailed(_)) => std::mem::forget(event_loop),
-                // Closes the connections to nodes.
+                // Dropping the event loop closes the connections to the nodes.
                 _ => drop(event_loop),
             }
             result

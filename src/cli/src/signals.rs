@@ -1,4 +1,7 @@
 //! Signals that end a command.
+//!
+//! [`Signals`] hides the differences between Unix and Windows. Each command decides what a signal
+//! means for it, mostly with the helpers in `live.rs`.
 
 use std::fmt::{self, Display};
 use std::io;
@@ -68,9 +71,10 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Must be called within a tokio runtime.
+    /// Starts to catch the signals. It must be called within a tokio runtime.
     pub(crate) fn catch() -> io::Result<Self> {
-        // A write beyond the limit of `ulimit -f` then fails, instead of ending the process.
+        // Catch SIGXFSZ, so that a write beyond the limit of `ulimit -f` fails with an error
+        // instead of killing the process.
         #[cfg(unix)]
         let _ = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
         Ok(Self {
@@ -135,8 +139,9 @@ fn is_ignored_in_proc(number: i32) -> Option<bool> {
     Some(mask & (1 << (number - 1)) != 0)
 }
 
-/// Whether a shell survives sending itself a signal. A child inherits the signals that its parent
-/// ignores.
+/// Whether this process ignores a signal, for systems without `/proc`. It starts a shell that sends
+/// the signal to itself. A child inherits the signals that its parent ignores, so the shell
+/// survives only if the signal is ignored.
 #[cfg(unix)]
 fn is_ignored_by_child(number: i32) -> bool {
     let mut shell = std::process::Command::new("/bin/sh");

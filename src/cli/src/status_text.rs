@@ -1,4 +1,7 @@
 //! The status lines and the final summary of `run` and `driver`.
+//!
+//! `service.rs` redraws the status lines on a terminal while the command runs, and prints the
+//! summary at its end. A *commit* here is the encoding and storing of one batch.
 
 use std::time::Duration;
 
@@ -19,8 +22,8 @@ use crate::stored_text::{TIMES_NOTE, describe_stored};
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
 
-/// Time, batches and served partitions, within 80 columns. An error replaces the time and the
-/// batches.
+/// The first status line: the elapsed time, the number of batches and the served partitions, within
+/// 80 columns. If there is an error, it takes the place of the time and the batches.
 pub(crate) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
     let outage = outage.map(|outage| {
@@ -90,7 +93,8 @@ pub(crate) fn detail_lines(
     lines.join("\n")
 }
 
-/// The median times of this process's commits, as the end of a sentence.
+/// The median times to encode and to store a batch, as the end of a sentence. `None` if no batch
+/// was stored yet.
 fn describe_median_commit(status: &Status) -> Option<String> {
     let times = status.commit_times?;
     let place = if times.is_sync_deferred {
@@ -173,7 +177,7 @@ fn elapsed(status: &Status) -> String {
     }
 }
 
-/// What the figures of a run don't show.
+/// Facts that the final summary must mention, because its figures would be misleading without them.
 #[derive(Debug, Default)]
 pub(crate) struct Caveats {
     /// Number of outages that the summary counts, but that the store does not have.
@@ -205,7 +209,8 @@ impl Caveats {
         }
     }
 
-    /// A paragraph after an empty line. Empty if the run has kept all assumptions.
+    /// A warning that the run broke an assumption of the protocol, preceded by an empty line. Empty
+    /// if it broke none.
     fn describe_broken_assumptions(&self) -> String {
         if self.broken_assumptions.is_empty() {
             return String::new();
@@ -220,7 +225,7 @@ impl Caveats {
     }
 }
 
-/// The totals of a run, for its end.
+/// The summary that `run` and `driver` print when they end.
 pub(crate) fn summary(
     status: &Status,
     stored: &SizeSummary,
@@ -275,8 +280,8 @@ pub(crate) fn summary_json(
     })
 }
 
-/// The line with which the summary begins if the saving is not its most important
-/// result. Otherwise empty.
+/// A warning with which the summary begins if the run may have been unsafe, or ended during an
+/// outage. Otherwise empty, so that the summary begins with the stored bytes.
 fn describe_worst_problem(status: &Status, caveats: &Caveats) -> &'static str {
     if !caveats.broken_assumptions.is_empty() {
         "This run may have been UNSAFE, because it broke an assumption of the protocol.\n\n"
@@ -340,12 +345,13 @@ fn longest_outage(status: &Status) -> Duration {
     Duration::from_millis(status.longest_outage_ms.max(longest))
 }
 
-/// Number of outages and the longest time without a server, or that there was no outage.
+/// Sentences on the number of outages and the length of the longest one, or that there was none.
 fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest_ms = longest_outage(status).millis();
     match (status.outages + status.open_outages, status.outage) {
-        // A real driver has seen a planned move, or an outage that is not certain yet.
+        // Partitions were unserved, but no outage was recorded. That happens if a real driver has
+        // seen a planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
             "\nSome partitions were not served for {}{} s.\nThis was not recorded as an outage.",
             if period.is_upper_bound {
@@ -356,7 +362,8 @@ fn describe_outages(status: &Status) -> String {
             decimal(period.longest_ms as f64 / 1e3, 3),
         ),
         (0, None) if status.served == status.groups => "\nThere was no outage.".to_owned(),
-        // The others have never been served.
+        // There was no outage, but some partitions have not got their first lease yet, so "no
+        // outage" would be misleading.
         (0, None) => String::new(),
         (outages, _) => format!(
             "\n{} lasted {} s{}{}.",

@@ -1,4 +1,7 @@
 //! `leasehold store-bench`: measures the cost of storing lease renewals in sled or etcd.
+//!
+//! It writes renewals to a real store, for each number of leases and each format, and times them.
+//! `plan` and `check` can read the JSON report as their `--store-latency`.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -27,14 +30,15 @@ use crate::output::{
 use crate::output_file;
 use crate::signals::{EndSignal, Signals};
 
-/// Ends a fast measurement early. A store keeps all written data until it is compacted.
+/// A measurement may end before its minimum time once it has written this many bytes, because a
+/// store keeps all written data until its history is compacted.
 const MAX_WRITTEN_BYTES: u64 = 8 << 20;
 
-/// Follows the prefix of the command line in all keys on etcd. Only these keys are removed, in case
-/// another program starts to use the prefix.
+/// All keys on etcd begin with the user's prefix and then this name. The cleanup removes only such
+/// keys, in case another program has started to use the user's prefix.
 const BENCH_PREFIX: &str = "store-bench";
 
-/// Below etcd's default limit of 128 operations.
+/// How many keys the cleanup deletes in one transaction. etcd allows 128 operations by default.
 const MAX_DELETES_PER_TRANSACTION: usize = 64;
 
 /// Measure the cost of lease renewals on your disk or etcd
@@ -166,7 +170,7 @@ impl StoreBench {
         stop: &OnceLock<EndSignal>,
     ) -> Result<Cost, RenewalError> {
         let cost = self.measure(&*etcd.store, renewals, Duration::from_secs(1), stop);
-        // Also after a failure or a signal.
+        // Remove the written keys, even if the measurement has failed or was interrupted.
         let Err(error) = delete_all(&*etcd.store) else {
             return cost;
         };
@@ -177,7 +181,8 @@ impl StoreBench {
         Err(RenewalError::Failed(error.to_string()))
     }
 
-    /// Checks `stop` between writes, so that none is in flight when the data is removed.
+    /// Writes renewals to the store and times each of them. It checks `stop` only between writes,
+    /// so that no write is in flight when the caller removes the data.
     fn measure(
         &self,
         store: &dyn Metastorage,
@@ -259,13 +264,13 @@ struct Row {
     id: String,
     name: String,
     is_default: bool,
-    /// Or why the store refuses the batch.
+    /// The measured cost, or the reason why the store refused the batch.
     cost: Result<Cost, RenewalError>,
 }
 
 struct Cost {
     renewals: u64,
-    /// Mean size of a record.
+    /// The mean number of bytes that one renewal stored.
     stored_bytes: u64,
     latency: WriteLatency,
     /// Whether the mean time is less than the renewal interval.
@@ -285,7 +290,8 @@ struct WriteLatency {
 }
 
 impl Cost {
-    /// `times` has the duration of each renewal. `bytes` is their total.
+    /// `times` has the duration of each renewal, and `bytes` is the number of bytes that all of
+    /// them stored together.
     fn new(mut times: Vec<Duration>, bytes: u64) -> Self {
         times.sort_unstable();
         let percentile = |percent: usize| {

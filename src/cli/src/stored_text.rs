@@ -5,7 +5,7 @@ use leasehold_metadata::records::sizes::SizeSummary;
 
 use crate::output::{against_naive, bytes, counted, wrapped_text};
 
-/// Stands below a table with the times of the formats.
+/// The note that is printed below each table with the encoding and decoding times of the formats.
 pub(crate) const TIMES_NOTE: &str = "The times are medians of the codecs alone, without a store.";
 
 /// The number and the formats of the batches with their saving, and a line with the stored bytes.
@@ -33,7 +33,8 @@ pub(crate) fn describe_storage(format: &str, layout: Layout) -> String {
     }
 }
 
-/// Names the forms of [`SizeSummary::stored_as`], for example `naive and columnar with deltas`.
+/// Puts the list in [`SizeSummary::stored_as`] into words, for example `naive and columnar with
+/// deltas`. The list has the names of formats, and ends with `delta` if deltas were stored.
 fn describe_forms(forms: &[String]) -> String {
     match forms {
         [only] if only == "delta" => "deltas".to_owned(),

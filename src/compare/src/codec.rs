@@ -1,5 +1,8 @@
-//! [`Codec`]: an encoder and a decoder of batches. leasehold's formats and a user's own are checked
-//! and measured alike.
+//! Checks and measures [`Codec`]s. A codec is a pair of functions that encode and decode a batch.
+//!
+//! leasehold's formats and the codecs of a library user take the same path: each codec must first
+//! return the leases unchanged, and is then timed in the same rounds as the others. A round runs
+//! each encoder and each decoder once.
 
 use std::cell::OnceCell;
 use std::error::Error;
@@ -119,7 +122,8 @@ pub enum CodecErrorKind {
     },
 }
 
-/// Fails with the first difference, in the order of the partitions.
+/// Checks that both batches have the same leases, in any order. The error describes the lowest
+/// partition in which they differ.
 fn check_equal(original: &LeaseBatch, decoded: &LeaseBatch) -> Result<(), CodecErrorKind> {
     if original == decoded {
         return Ok(());
@@ -156,7 +160,8 @@ fn sorted_leases(batch: &LeaseBatch) -> Vec<LeaseRef<'_>> {
     leases
 }
 
-/// The name and the exact value of each field but the group.
+/// The name and the value of each field of a lease, except for its group id. The values are texts
+/// that lose no detail, so they can be compared as well as printed.
 fn fields(lease: LeaseRef<'_>) -> [(&'static str, String); 7] {
     let LeaseRef {
         group: _,
@@ -186,16 +191,16 @@ fn fields(lease: LeaseRef<'_>) -> [(&'static str, String); 7] {
 pub struct CodecResult {
     /// The name of the codec.
     pub name: String,
-    /// Its figures, or why it has none.
+    /// The codec's size and times, or the reason why it could not be measured.
     pub result: Result<Measurement, CodecErrorKind>,
 }
 
 /// The results of several codecs, from the same rounds.
 #[derive(Clone, Debug)]
 pub struct CodecTimes {
-    /// The time of one copy of the rows.
+    /// The time that it takes just to copy the leases in memory, as a yardstick for the codecs.
     pub copy: Timing,
-    /// The rounds behind all times.
+    /// How many rounds were measured, and whether other load has distorted the times.
     pub rounds: Rounds,
     /// The results, in the order of the codecs.
     pub results: Vec<CodecResult>,
@@ -204,13 +209,14 @@ pub struct CodecTimes {
 struct CheckedCodec<'a> {
     codec: Codec<'a>,
     bytes: Result<Vec<u8>, CodecErrorKind>,
-    /// The first error during the rounds. A function that fails early must not count as a fast
-    /// one.
+    /// The first error that the codec has returned while it was timed. It replaces the times,
+    /// because a function that gives up early would otherwise look fast.
     late_error: OnceCell<CodecErrorKind>,
 }
 
 impl CodecTimes {
-    /// Measures each codec that returns the leases unchanged.
+    /// Checks that each codec returns the leases unchanged, and measures those that do. The others
+    /// get an error as their result.
     pub fn measure(
         batch: &LeaseBatch,
         codecs: Vec<Codec<'_>>,
@@ -288,8 +294,10 @@ impl CodecTimes {
         Some(&found.result)
     }
 
-    /// A sentence on why this codec has no figures. `None` if it has figures, or if it only adds
-    /// zstd or a list of leases to a format that has the same error.
+    /// A sentence that says why this codec could not be measured, or `None` if it was measured.
+    ///
+    /// A variant such as `compact+zstd` or `compact (owned)` also gives `None` if `compact` itself
+    /// has the same error, so that a report does not repeat the sentence.
     pub fn describe_failure(&self, name: &str) -> Option<String> {
         let error = self.result_of(name)?.as_ref().err()?;
         if let Some((format, _)) = name.split_once(['+', ' '])

@@ -1,4 +1,9 @@
-//! Reads the leases of other systems from a CSV.
+//! Reads the leases of another system from a CSV file, so that `leasehold compare FILE` can measure
+//! the formats on them.
+//!
+//! Such files are exported from databases and spreadsheets, so the parser accepts many dialects,
+//! and fills in what a lease needs but the file lacks, such as node ids and times. In this file, a
+//! *record* is one line of the CSV (or several, within quotes), and a `Row` has its parsed values.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -20,7 +25,7 @@ use thiserror::Error;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
 
-/// A file must have this number of the first [`COLUMNS`].
+/// The first three [`COLUMNS`] are required. The two times are optional.
 const REQUIRED_COLUMNS: usize = 3;
 
 /// The position of each of the [`COLUMNS`] in a record, if the file has that column.
@@ -54,7 +59,8 @@ pub struct CsvLeases {
 #[derive(Clone, Debug)]
 struct Entry {
     lease: Lease,
-    /// If the file gives no start, `lease` has the latest one that it can get.
+    /// Whether the file gives the start of this lease. If not, `lease` has the latest possible
+    /// start, and `to_batch` moves it back by a random age.
     has_start: bool,
 }
 
@@ -81,24 +87,26 @@ impl CsvLeases {
     }
 }
 
-/// The time this number of milliseconds earlier, but not before the first timestamp.
+/// Subtracts `millis` from a time, but stops at the smallest valid timestamp.
 fn earlier(time: HybridTimestamp, millis: u64) -> HybridTimestamp {
     HybridTimestamp::new(time.physical().saturating_sub(millis).max(1), 0)
         .map_or(time, |earlier| earlier.min(time))
 }
 
 /// Reads accepted, prolongable leases from the columns `table,partition,holder,start,expiration`.
-/// The last two columns can be missing or empty.
+/// The last two columns can be missing or empty. Commas, semicolons, tabs or `|` can separate the
+/// fields.
 ///
-/// A header can have these columns in any order, and others. Each holder gets an id. Unless all
-/// tables are numbers, they are numbered in the order of their first lines. The same holds for the
-/// partitions of each table. A lease without an expiration gets the common one. Commas, semicolons,
-/// tabs or `|` can separate the fields.
+/// A file with a header can have these columns in any order, and further columns are ignored. Each
+/// holder gets a made-up node id. If any table has a name instead of a number, all tables are
+/// numbered in the order in which they first appear, and likewise the partitions of a table if any
+/// of them has a name. A lease without an expiration gets the most frequent expiration of the file.
 pub fn parse(bytes: &[u8]) -> Result<CsvLeases, CsvError> {
     let bytes = strip_bom(bytes);
     let delimiter = detect_delimiter(bytes);
     let mut parser = Parser::default();
-    // The offset of each partition's record.
+    // Where in the file each partition was found, so that the error for a duplicate can name its
+    // first line.
     let mut offsets = BTreeMap::new();
     let mut positions = None;
     let mut len = COLUMNS.len();
@@ -186,8 +194,9 @@ fn records(bytes: &[u8], delimiter: u8) -> impl Iterator<Item = csv::Result<Reco
     all.filter(move |record| !record.as_ref().is_ok_and(is_skipped))
 }
 
-/// Finds the damage that the reader of CSV accepts. `text` is one record, which should have this
-/// number of fields.
+/// Refuses damage that the `csv` crate would silently accept: a zero byte, a byte order mark within
+/// the file, or a stray quote. `text` is one CSV record as it is in the file, and `fields` is the
+/// expected number of fields.
 fn check_text(text: &[u8], delimiter: u8, fields: usize) -> Result<(), String> {
     let text = text.trim_ascii();
     if text.contains(&0) {
@@ -199,8 +208,9 @@ fn check_text(text: &[u8], delimiter: u8, fields: usize) -> Result<(), String> {
     if !text.iter().any(is_line_break) {
         return Ok(());
     }
-    // A field in quotes can have several lines. After a stray quote, those lines are further
-    // records.
+    // A field in quotes may have line breaks. But a stray quote also joins lines, and would hide
+    // their leases. We recognise it by an odd number of quotes, or by several lines that each have
+    // enough fields for a lease. See the test `stray_quote_hides_no_lease`.
     let count = |text: &[u8], wanted: u8| text.iter().filter(|byte| **byte == wanted).count();
     let lines = text.split(is_line_break);
     let whole_records = lines.filter(|line| count(line, delimiter) + 1 >= fields);
@@ -242,7 +252,8 @@ fn parse_header(record: &ByteRecord) -> Result<Option<Positions>, String> {
     let has_number = record
         .iter()
         .any(|field| field.first().is_some_and(u8::is_ascii_digit));
-    // A table or a holder can have the name of a column.
+    // A line with a number is a lease, unless it also has at least three column names. One name
+    // would not prove a header, because a table could be called `holder`.
     if has_number && count_column_names(record) < REQUIRED_COLUMNS {
         return Ok(None);
     }
@@ -269,7 +280,8 @@ fn layout_error(what: impl Display) -> String {
     )
 }
 
-/// The line of a record. Its offset is before the empty lines that precede it.
+/// The number of the line on which the CSV record at `offset` begins. The offset can point at empty
+/// lines before the record, so these are skipped.
 fn line_at(bytes: &[u8], offset: usize) -> usize {
     let rest = bytes.get(offset..).unwrap_or_default().trim_ascii_start();
     characters::line_at(bytes, bytes.len() - rest.len())
@@ -283,23 +295,26 @@ enum Partition {
     Name(String),
 }
 
-/// The values of one record.
+/// The parsed values of one line of the CSV, before missing times are filled in.
 struct Row {
     table: i32,
     partition: Partition,
     holder: Incarnation,
     start: Option<HybridTimestamp>,
-    /// Some kinds of leases have none, such as epoch leases.
+    /// `None` if the file gives none, for example because the other system ends its leases by an
+    /// epoch instead of a time.
     expiration: Option<HybridTimestamp>,
 }
 
 #[derive(Default)]
 struct Parser {
-    /// Numbers from 0, in order of first appearance.
+    /// A number for each table name of the file. The numbers count from 0, in order of first
+    /// appearance.
     tables: BTreeMap<String, i32>,
     holders: BTreeMap<String, Incarnation>,
     rows: Vec<Row>,
-    /// For each column that has times, whether all of them can be dates without separators.
+    /// For `start` and `expiration`, whether all values so far look like dates without separators,
+    /// such as 2026032009. Such a column is refused, because it would be misread as Unix seconds.
     may_be_dates: BTreeMap<&'static str, bool>,
 }
 
@@ -357,9 +372,11 @@ impl Parser {
         field(column, value, TIME, parse_timestamp).map(Some)
     }
 
-    /// The group of each row.
+    /// The group id of each entry of `rows`. The file's own numbers are kept if possible, and names
+    /// are replaced by numbers.
     fn groups(&self) -> Vec<GroupId> {
-        // `07` is a name, because `7` can be another table.
+        // A table keeps its number only if that is written in the normal way. Otherwise the tables
+        // `07` and `7` would get the same id.
         let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
         let ids = self
             .tables
@@ -390,17 +407,21 @@ impl Parser {
         groups
     }
 
-    /// Fills in the missing times.
+    /// Turns the parsed lines into leases, and fills in the times that the file does not give.
     ///
-    /// A missing start is at most a default lease interval before the lease's expiration. If that
-    /// is missing too, it is at most the latest start of the other leases. A missing expiration is
-    /// the most frequent one. If there is none, or if a lease would then expire before it starts,
-    /// it is a lease interval after the latest start of the leases without an expiration.
+    /// A lease without a start is assumed to start one default lease interval before its
+    /// expiration. If it has no expiration either, it gets the latest start of the other leases.
+    ///
+    /// The leases without an expiration all get the most frequent expiration of the file. If there
+    /// is none, or if one of these leases would then expire before it starts, they expire one lease
+    /// interval after the latest of their starts.
     fn finish(self) -> Result<Vec<Entry>, String> {
         if self.rows.is_empty() {
             return Err(layout_error("no leases"));
         }
-        // The expirations decide only in a file without starts.
+        // Dates without separators would be misread as Unix seconds. We look for them in the
+        // starts, or in the expirations if the file has no starts. See the test
+        // `ten_digits_are_seconds_unless_all_look_like_dates`.
         let mut columns = ["start", "expiration"].into_iter();
         if let Some((column, true)) = columns.find_map(|name| self.may_be_dates.get_key_value(name))
         {
@@ -471,7 +492,8 @@ fn field<T>(
 fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     // Exports in many languages have a decimal comma.
     let text = &text.replace(',', ".");
-    // A number with an exponent, as spreadsheets write it, has lost its last digits.
+    // Only digits and a decimal point count as a number. Spreadsheets write large numbers like
+    // 1.77399E+12, which is refused because the last digits are lost.
     let time = if text
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'.')
@@ -484,8 +506,8 @@ fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     HybridTimestamp::new(time.millis(), 0).ok()
 }
 
-/// Whether a field can be YYYYMMDDhh or YYMMDDhhmm. As Unix seconds, such numbers are plausible
-/// times after 2033.
+/// Whether a field could be a date of the form YYYYMMDDhh or YYMMDDhhmm. Such a field is ambiguous,
+/// because its ten digits are also a plausible time after 2033 in Unix seconds.
 fn may_be_date(field: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(field) else {
         return false;
@@ -674,7 +696,7 @@ mod tests {
         ];
         for line_end in ["\n", "\r\n", "\r"] {
             let text = rows.join(line_end);
-            // A quote opens a field only at its start.
+            // A quote is special only at the start of a field, so the first stray quote goes there.
             let separators = text.match_indices([',', '\n', '\r']);
             for first in separators.map(|(index, _)| index + 1) {
                 for second in first..=text.len() {

@@ -1,4 +1,9 @@
-//! Bytes and times of the exchange by protocol version, compression and locality.
+//! Measures the size and the speed of the exchange for `leasehold compare`, with two kinds of
+//! traffic: the leases that a driver sends to its nodes, and the chunks of client requests that
+//! `replay` sends.
+//!
+//! Each is measured in several *encodings*. An encoding is a protocol version, a compression level,
+//! and a locality, which says whether the receiver is on the same host.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +29,7 @@ use thiserror::Error;
 use crate::rounds::Rounds;
 use crate::timing::{Budget, Measurement, OnProgress, measure_in_order, task};
 
-/// For the leases, and again for the requests.
+/// The time budget for measuring all encodings of one kind of traffic, leases or requests.
 const MAX_MEASURING_TIME: Duration = Duration::from_millis(1_500);
 
 /// Number of generated requests.
@@ -42,7 +47,8 @@ pub const NODES: usize = 3;
 /// Number of keys that the requests are drawn from.
 pub const KEYS: f64 = 1e6;
 
-/// The skew of the keys.
+/// The exponent of the Zipf distribution of the keys. A higher one sends more requests to the
+/// busiest keys.
 pub const ZIPF_EXPONENT: f64 = 0.8;
 
 /// The result of one encoding.
@@ -57,9 +63,9 @@ pub struct Entry {
 
 /// The results of all encodings, from the same rounds.
 pub struct ExchangeTimes {
-    /// The first entry is that of version 0.
+    /// One entry for each encoding. The first is version 0 without compression.
     pub entries: Vec<Entry>,
-    /// The rounds behind all times.
+    /// How many rounds were measured, and whether other load has distorted the times.
     pub rounds: Rounds,
 }
 
@@ -178,8 +184,9 @@ pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<ExchangeTimes, Ex
     compare(REQUESTS, &write, &read, on_progress)
 }
 
-/// Measures each encoding. `read` gets the index and the bytes of a message, and returns its number
-/// of rows.
+/// Measures each encoding on `rows` leases or requests. `write` encodes all of them as messages.
+/// `read` gets the index and the bytes of one message, and returns how many leases or requests it
+/// has decoded.
 fn compare(
     rows: usize,
     write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,

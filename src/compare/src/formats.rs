@@ -1,4 +1,8 @@
-//! leasehold's own formats as [`Codec`]s: alone, with zstd, and from and to a list of leases.
+//! Wraps leasehold's own formats as [`Codec`]s, so that they can be measured.
+//!
+//! A format can be measured alone, or followed by zstd ([`FormatVariant`]). It can also be measured
+//! together with the conversion from and to a list of lease objects ([`LeaseList`]), which makes
+//! its times comparable with those of Ignite's serializer.
 
 use std::hint::black_box;
 use std::rc::Rc;
@@ -56,7 +60,8 @@ impl FormatVariant {
         format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
     }
 
-    /// The codec of this variant, for this batch only.
+    /// The codec of this variant. Use it only for `batch`, because the version of `compact` is
+    /// chosen for that batch in advance.
     pub fn codec(self, batch: &LeaseBatch) -> Codec<'static> {
         let plain = plain_codec(self.format, batch);
         if self.zstd {
@@ -67,7 +72,8 @@ impl FormatVariant {
     }
 }
 
-/// The codecs of [`FormatVariant::COMPARED`], for this batch only.
+/// The codecs of [`FormatVariant::COMPARED`]. Use them only for `batch`, because the version of
+/// `compact` is chosen for that batch in advance.
 pub fn compared_codecs(batch: &LeaseBatch) -> Vec<Codec<'static>> {
     FormatVariant::COMPARED
         .map(|variant| variant.codec(batch))
@@ -110,12 +116,14 @@ fn with_zstd(name: String, plain: Codec<'_>) -> Codec<'_> {
     )
 }
 
-/// A `Vec` of complete leases. Ignite's serializer in Java begins and ends with such a list.
+/// The kind of list that a measured encoder starts from and a decoder ends with. Ignite's
+/// serializer in Java works on a list of lease objects, so a fair comparison must include the time
+/// to convert such a list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LeaseList {
     /// The elements are `LeaseRef`s, which borrow their names.
     Borrowed,
-    /// The elements are `Lease`s, which count the references to their names.
+    /// The elements are `Lease`s, whose names are reference-counted.
     Owned,
 }
 

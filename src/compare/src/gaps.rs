@@ -21,7 +21,8 @@ use thiserror::Error;
 pub struct Gaps {
     /// Number of partitions without a lease, below the highest one of their table or zone.
     pub partitions: usize,
-    /// By the name of the format. `naive` does not depend on the numbers of the partitions.
+    /// The sizes in `compact` and `columnar`, by the name of the format. `naive` is left out,
+    /// because gaps don't change its size.
     pub formats: BTreeMap<&'static str, Sizes>,
     /// Whether the gaps were removed, so that all other measurements are of consecutive
     /// partitions.
@@ -31,9 +32,9 @@ pub struct Gaps {
 /// The sizes in one format. Each size is `None` if the format can't store that batch.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sizes {
-    /// The batch as it is.
+    /// The size with the original partition numbers, including their gaps.
     pub bytes: Option<usize>,
-    /// With the partitions of each table and zone numbered from 0, without gaps.
+    /// The size after the partitions of each table and zone are renumbered from 0, without gaps.
     pub consecutive_bytes: Option<usize>,
 }
 
@@ -43,7 +44,8 @@ const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
 /// With more gaps, the rounds of a measurement would take minutes and gigabytes.
 const MAX_MEASURED_GAPS: usize = 10_000_000;
 
-/// A batch has this number of gaps, which is too many to measure it in a compact format.
+/// The error for a batch with too many gaps to be measured in a compact format. It contains the
+/// number of gaps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "{} partitions without a lease are too many to measure (the limit is {}): number the \
@@ -62,7 +64,8 @@ pub fn check_measurable(batch: &LeaseBatch) -> Result<(), TooManyGaps> {
 }
 
 impl Gaps {
-    /// `None` if the batch has no gaps.
+    /// Counts the gaps of a batch, and encodes it with and without them. `None` if the batch has no
+    /// gaps.
     pub fn of(batch: &LeaseBatch) -> Option<Self> {
         let partitions = count_gaps(batch);
         if partitions == 0 {
@@ -96,7 +99,8 @@ impl Gaps {
     }
 }
 
-/// A paragraph and a table, after an empty line.
+/// The section of a report that says what the gaps cost: an empty line, a paragraph, and a table of
+/// the sizes with and without gaps.
 pub(crate) fn describe_gaps(gaps: &Gaps) -> String {
     let partitions = counted(gaps.partitions as u64, "partition");
     let paragraph = if gaps.is_renumbered {

@@ -1,4 +1,6 @@
-//! [`Generator`]: a generated workload, with another size, age or churn if you choose one.
+//! Generates the batches that `leasehold compare` measures. A [`Generator`] starts with the
+//! parameters of a named workload, and the user can then change the size, the age of the leases, or
+//! the *churn*, which is the share of recently changed leases.
 
 use std::time::Duration;
 
@@ -12,12 +14,12 @@ use leasehold_format::model::workload::{Workload, WorkloadConfig};
 /// The parameters of a generated batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Generator {
-    /// The workload that decides everything for which there is no parameter. `None` is the
-    /// workload `ignite`.
+    /// The named workload that supplies all settings which are not fields of this struct. `None`
+    /// stands for the workload `ignite`, which is generated from `Shape::IGNITE`.
     workload: Option<Workload>,
-    /// The tables.
+    /// How many tables the batch has, and how many partitions each has.
     pub tables: Objects,
-    /// The distribution zones.
+    /// How many distribution zones the batch has, and how many partitions each has.
     pub zones: Objects,
     /// The number of nodes, at least 1.
     pub nodes: u32,
@@ -27,12 +29,16 @@ pub struct Generator {
     pub churn: u64,
 }
 
-/// The size of the tables or of the distribution zones of a batch.
+/// The number and the size of the *objects* of a batch, which are either its tables or its
+/// distribution zones.
+///
+/// The workloads can only generate objects of equal size. To reach an exact number of leases, the
+/// surplus ones are removed afterwards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Objects {
     count: u32,
     partitions: u32,
-    /// The number of leases that are removed again, from the end of the batch.
+    /// The number of surplus leases that are removed from the last object.
     cut_from_end: u32,
     /// The number of objects, at the end of the batch, that lack their last partition.
     shortened: u32,
@@ -49,7 +55,8 @@ impl Objects {
         }
     }
 
-    /// As many objects of this size as the leases need. The last object can be smaller.
+    /// Changes the number of objects so that they have exactly `leases` partitions in all. The
+    /// objects keep their size, but the last one can be smaller.
     pub fn with_more_objects(self, leases: u32) -> Self {
         let partitions = self.partitions.min(leases).max(1);
         let count = leases.div_ceil(partitions);
@@ -59,8 +66,8 @@ impl Objects {
         }
     }
 
-    /// This number of objects, with as many partitions as the leases need. Their sizes differ by at
-    /// most 1.
+    /// Keeps the number of objects, and resizes them so that they have exactly `leases` partitions
+    /// in all. Their sizes differ by at most 1.
     pub fn with_more_partitions(self, leases: u32) -> Self {
         let count = self.count.max(1);
         let partitions = leases.div_ceil(count);
@@ -70,7 +77,7 @@ impl Objects {
         }
     }
 
-    /// The number of objects.
+    /// The number of tables or zones.
     pub const fn count(self) -> u32 {
         self.count
     }
@@ -133,7 +140,7 @@ impl Generator {
         }
     }
 
-    /// Generates the batch.
+    /// Generates a batch with these parameters. Equal parameters give equal batches.
     pub fn generate(&self) -> Result<LeaseBatch, BatchError> {
         let tables = self.generate_tables(self.tables);
         if self.zones.leases() == 0 {

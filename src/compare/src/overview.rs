@@ -1,4 +1,6 @@
-//! [`Overview`]: the parts of a report on one batch, for the terminal, the page and the library.
+//! Turns the measurements of one batch into the parts of a report: a title, the rows of a table,
+//! and notes. The terminal output of `leasehold compare`, its HTML page and the library all build
+//! their reports from an [`Overview`].
 
 use leasehold_format::codec::{Format, naive_size};
 use leasehold_metadata::counted::count;
@@ -9,7 +11,7 @@ use crate::codec::{CodecResult, CodecTimes};
 use crate::subject::{AgedSizes, Subject};
 use crate::table::{TableRow, format_table};
 
-/// For reports on a batch that needs `compact-v2`.
+/// The note that a report shows if `compact` had to use `compact-v2` for the batch.
 pub const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
      more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
 
@@ -24,11 +26,13 @@ pub struct Overview {
     pub leases: usize,
     /// The size in `naive`, which is known even if that format can't store the batch.
     pub naive_bytes: usize,
-    /// The sizes after a month, if the starts are generated and the leases are young.
+    /// The sizes that the batch would have if its leases were a month old. `None` if their starts
+    /// are real, or if they are at least three days old already.
     pub aged: Option<AgedSizes>,
-    /// The figures behind the rows.
+    /// The measurements from which `rows` was formatted.
     pub times: CodecTimes,
-    /// A row for `naive`, and for each other codec that has figures.
+    /// The rows of the printed table: one for `naive`, and one for each other codec that could be
+    /// measured.
     pub rows: Vec<TableRow>,
     /// Sentences on the codecs, such as why one has no row.
     pub notes: Vec<String>,
@@ -84,7 +88,7 @@ impl Overview {
         }
     }
 
-    /// The table of the rows.
+    /// Formats `rows` as a table with a header.
     pub fn table(&self) -> String {
         format_table("format", Format::Naive.name(), &self.rows)
     }
@@ -97,7 +101,8 @@ impl Overview {
         ))
     }
 
-    /// The title, the table, these lines about the times, and the notes.
+    /// The whole report as text: the title, the table, then `lines`, in which the caller says how
+    /// the times were measured, and the notes.
     pub fn text_with(&self, lines: &str) -> String {
         let table = self.table();
         let notes: String = self.notes.iter().map(|note| paragraph(note)).collect();

@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 /// The smallest size of a page.
 const PAGE_BYTES: usize = 4096;
 
-/// Allocators keep smaller buffers, and the clock is too coarse to time the writes to them.
+/// Smaller buffers are not tested. Allocators reuse them anyway, and the clock is too coarse to
+/// time the writes to them.
 const MIN_TESTED_BYTES: usize = 256 << 10;
 
-/// The best of these attempts counts, so that an interruption does not decide.
+/// How often the test is repeated. The fastest attempt counts, so that one interruption of the
+/// thread does not change the result.
 const ATTEMPTS: usize = 5;
 
-/// The limit for the first write to each page of a buffer, relative to the second one. A page fault
-/// takes at least 20 times as long as a write.
+/// If the first pass over a new buffer is this many times slower than the second pass, it has
+/// caused page faults. A page fault takes at least 20 times as long as a write.
 const MAX_FIRST_WRITE_SLOWDOWN: u32 = 8;
 
 /// The number of page faults of this thread so far. `None` if the system does not count them.
@@ -27,7 +29,7 @@ pub(crate) fn count_of_thread() -> Option<u64> {
     // contain spaces.
     let (_, fields) = stat.rsplit_once(')')?;
     let count = fields.split_whitespace().nth(7)?.parse().ok()?;
-    // Some sandboxes always report 0.
+    // Some sandboxes always report 0, so that value means that page faults are not counted.
     (count > 0).then_some(count)
 }
 

@@ -1,4 +1,6 @@
-//! [`DeltaSeries`]: sizes and times of renewals that are stored as deltas.
+//! Measures what renewals cost in the layout `delta`, for `leasehold compare`. A [`DeltaSeries`]
+//! encodes a batch as a snapshot, generates renewals that each replace some leases, and encodes
+//! those as deltas.
 
 use std::time::Duration;
 
@@ -11,10 +13,10 @@ use thiserror::Error;
 use crate::rounds::Rounds;
 use crate::timing::{Budget, OnProgress, Timing, measure_in_order, task};
 
-/// For one series of renewals.
+/// The time budget for measuring one [`DeltaSeries`].
 const MAX_SERIES_TIME: Duration = Duration::from_millis(500);
 
-/// Selects the leases that change in each renewal.
+/// The random seed that selects which leases change in each renewal.
 const RENEWAL_SEED: u64 = 64;
 
 /// Why the renewals of a batch can't be stored as deltas.
@@ -42,7 +44,7 @@ pub struct DeltaSeries {
     pub make: Timing,
     /// The time to apply the last delta.
     pub apply: Timing,
-    /// The rounds behind both times.
+    /// How many rounds were measured, and whether other load has distorted the times.
     pub rounds: Rounds,
 }
 

@@ -1,4 +1,5 @@
-//! [`measure`] and its [`Report`]: a user's codecs beside leasehold's formats.
+//! The entry point for users of the library: [`measure`] compares their own codecs with leasehold's
+//! formats, and returns a [`Report`].
 
 use std::fmt;
 

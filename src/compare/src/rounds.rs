@@ -1,5 +1,8 @@
-//! [`Rounds`]: how a measurement went, and whether other load or page faults have distorted its
-//! times.
+//! Decides whether the times of a measurement can be trusted.
+//!
+//! `timing.rs` runs each measured function once per *round*, and records the elapsed time, the CPU
+//! time and the page faults of each round. [`Rounds`] sums these up, so that a report can warn of a
+//! busy machine or of page faults.
 
 use std::time::Duration;
 
@@ -7,19 +10,20 @@ use leasehold_text::numbers::factor;
 
 use crate::page_faults;
 
-/// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too,
-/// would decide.
+/// We look for other load only if all rounds together took at least this long. In a shorter
+/// measurement, the few interruptions that even a quiet machine has would look like load.
 const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
 
-/// The tasks never block, so on a quiet machine their thread runs nearly all the time.
+/// The machine counts as busy if the measuring thread ran for less than this share of the time. The
+/// measured functions never block, so on a quiet machine it runs nearly all the time.
 const MIN_CPU_SHARE: f64 = 0.95;
 
-/// The limit for the median round, relative to the fastest one. A quiet machine has up to about
-/// 1.2.
+/// The machine counts as busy if the median round took more than this multiple of the fastest
+/// round. On a quiet machine, the ratio is at most about 1.2.
 const MAX_SLOWDOWN: f64 = 1.5;
 
-/// A page fault takes about a microsecond, so fewer faults than one in this time hardly change the
-/// time of a round.
+/// A round counts as affected by page faults if it has more than one in this time. A page fault
+/// takes about a microsecond, so rarer ones hardly change the result.
 const MAX_TIME_PER_PAGE_FAULT: Duration = Duration::from_millis(1);
 
 const PAGE_FAULT_WARNING: &str = "\
@@ -27,7 +31,7 @@ these times include page faults, because the allocator returns large
 buffers to the system. That slows large formats most, so the ratios of the times
 can be far off. The sizes are exact.";
 
-/// The rounds of one measurement.
+/// How many rounds a measurement had, and whether anything has distorted its times.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Rounds {
     /// The number of rounds, which is the number of samples of each task.
@@ -97,8 +101,9 @@ impl Rounds {
         self.has_page_faults.then_some(PAGE_FAULT_WARNING)
     }
 
-    /// `largest_buffer_bytes` is the size of the largest result of a task. It is needed only if the
-    /// page faults were not counted.
+    /// Examines the rounds for other load and for page faults. If the system does not count page
+    /// faults, this tests the allocator with a buffer of `largest_buffer_bytes`, which is the size
+    /// of the largest result of a measured function.
     pub(crate) fn of(rounds: &[RoundTime], largest_buffer_bytes: usize) -> Self {
         let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
         let is_judged = total >= MIN_JUDGED_TIME;
@@ -112,8 +117,9 @@ impl Rounds {
     }
 }
 
-/// Whether page faults affect the medians. A few rounds can always have some, while the heap grows.
-/// `None` if they were not counted.
+/// Whether more than half of the rounds had many page faults, so that the medians are affected. A
+/// few such rounds are normal while the heap grows. `None` if the system does not count page
+/// faults.
 fn most_have_page_faults(rounds: &[RoundTime]) -> Option<bool> {
     let mut affected = 0;
     for round in rounds {

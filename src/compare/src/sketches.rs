@@ -1,4 +1,5 @@
-//! Bytes and times of key statistics, as octets against JSON.
+//! Measures the size and the speed of the two encodings of key statistics, JSON and binary
+//! ("octets"), for `leasehold compare`.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use thiserror::Error;
 use crate::rounds::Rounds;
 use crate::timing::{Budget, Measurement, OnProgress, measure_in_order, task};
 
-/// For both encodings of one sample.
+/// The time budget for measuring both encodings of one sample.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(700);
 
 /// The result of one sample in one encoding.
@@ -22,7 +23,7 @@ pub struct Entry {
     pub measured: Measurement,
     /// The size divided by the size as JSON.
     pub ratio_to_json: f64,
-    /// The rounds behind the times.
+    /// How many rounds were measured, and whether other load has distorted the times.
     pub rounds: Rounds,
 }
 
@@ -34,7 +35,8 @@ pub struct UnreadableSample {
     source: SketchError,
 }
 
-/// Measures a sample as JSON, and as octets.
+/// Measures a sample in both encodings. The first entry is JSON, and the second is the binary
+/// encoding.
 pub fn compare(
     sample: SketchSample,
     on_progress: OnProgress<'_>,

@@ -1,4 +1,6 @@
-//! The size of a batch in the layouts between `naive` and `compact`.
+//! Shows where the saving of `compact` comes from. The way from `naive` to `compact` is divided
+//! into *steps*, and `leasehold compare` prints the size of a batch after each. A *layout* here is
+//! the encoding that results from some of these steps.
 
 use leasehold_format::codec::EncodeError;
 use leasehold_format::codec::steps::{self, LayoutSteps};

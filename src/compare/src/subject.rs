@@ -1,4 +1,7 @@
-//! [`Subject`]: the batch that is measured, and where it comes from.
+//! Loads the batch that a comparison measures: from a named workload, a generator, or a file.
+//!
+//! A [`Subject`] is that batch together with what a report must say about it, such as its origin,
+//! its gaps, and the starts that had to be assumed because a CSV does not give them.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -38,8 +41,9 @@ pub const MAX_LEASES: u64 = 4_000_000;
 /// Enough for [`MAX_LEASES`] in the largest format.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// Generated leases count as young below this age. From about then on, `compact` needs the same
-/// five bytes for the age of a lease as after a month.
+/// `compact` needs fewer bytes for young leases, so below this age a report also shows the sizes
+/// after a month. From about this age on, the age of a lease takes the same five bytes as after a
+/// month.
 const MAX_YOUNG_AGE: Duration = Duration::from_secs(3 * 86_400);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
@@ -57,8 +61,9 @@ pub struct AgedSizes {
 }
 
 impl AgedSizes {
-    /// Encodes the batch that `with_age` returns for an age of a month. `None` if leases of the
-    /// present `age` are not young, or if there are none.
+    /// Encodes the batch that `with_age` returns for an age of a month. `None` if `age`, the age of
+    /// the measured leases, is at least [`MAX_YOUNG_AGE`], or if the batch is empty or can't be
+    /// encoded.
     fn of(age: Duration, with_age: impl FnOnce(Duration) -> Option<LeaseBatch>) -> Option<Self> {
         if age >= MAX_YOUNG_AGE {
             return None;
@@ -84,7 +89,7 @@ impl AgedSizes {
     }
 }
 
-/// The starts that a CSV does not give.
+/// Describes the leases for which a CSV gives no start. They get random ages instead.
 #[derive(Clone, Debug, Serialize)]
 pub struct AssumedStarts {
     /// The number of leases without a start.
@@ -96,7 +101,7 @@ pub struct AssumedStarts {
 }
 
 impl AssumedStarts {
-    /// The sentence that says what the result depends on.
+    /// A sentence for the report, which says that the sizes depend on the assumed ages.
     pub fn note(&self) -> String {
         format!(
             "The result depends on --age, because the file has no `start` for {}.",
@@ -116,7 +121,8 @@ pub struct Subject {
     aged: Option<AgedSizes>,
     assumed_starts: Option<AssumedStarts>,
     gaps: Option<Gaps>,
-    /// Why the leases may not be those that the file was meant to have.
+    /// A warning about the input file, such as a missing column, or holders that can be decoded in
+    /// more than one way.
     problem: Option<String>,
 }
 
@@ -163,7 +169,8 @@ impl Subject {
     /// The batch of a generator.
     #[doc(hidden)]
     pub fn generate(name: &str, generator: &Generator) -> Result<Self, SubjectError> {
-        // The aged batch comes first, so that only one batch is in memory.
+        // The month-old batch is generated and dropped first, so that only one large batch is in
+        // memory at a time.
         let aged = AgedSizes::of_generator(*generator);
         let batch = generator
             .generate()
@@ -200,7 +207,8 @@ impl Subject {
 
     fn detect_and_parse(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
         let text = to_utf8(bytes);
-        // Each stored form has a version or a length in its first bytes.
+        // A stored batch has a version or a length in its first bytes, and so a control character.
+        // JSON and CSV have none.
         let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
         if text.iter().take(64).any(is_binary) {
             let decoded = if record::is_record(bytes) {
@@ -224,7 +232,8 @@ impl Subject {
         Self::from_csv(name, Arc::new(csv_leases::parse(text)?), DEFAULT_AGE)
     }
 
-    /// `age` is that of the oldest leases without a start.
+    /// Builds the subject from a parsed CSV. The leases without a start get random ages of up to
+    /// `age`.
     fn from_csv(name: &str, file: Arc<CsvLeases>, age: Duration) -> Result<Self, Box<dyn Error>> {
         // A CSV comes from another system, whose numbers often count through the whole cluster.
         // Their gaps would hide what the formats save.
@@ -249,7 +258,8 @@ impl Subject {
         Ok(subject)
     }
 
-    /// These leases with another highest age for those whose start is assumed.
+    /// A copy in which the leases without a start in the CSV get random ages of up to `age`. If no
+    /// start is assumed, the copy is unchanged.
     #[doc(hidden)]
     pub fn with_age(&self, age: Duration) -> Result<Self, SubjectError> {
         let Some(assumed) = &self.assumed_starts else {
@@ -311,13 +321,15 @@ impl Subject {
         self.is_reference
     }
 
-    /// The sizes after a month, if the starts are generated and the leases are young.
+    /// The sizes that the batch would have if its leases were a month old. `None` if their starts
+    /// are real, or if they are at least three days old already.
     #[doc(hidden)]
     pub fn aged(&self) -> Option<AgedSizes> {
         self.aged
     }
 
-    /// The starts that the file does not give, if there are any.
+    /// Describes the leases whose starts had to be made up. `None` unless the subject is a CSV that
+    /// lacks some starts.
     #[doc(hidden)]
     pub fn assumed_starts(&self) -> Option<&AssumedStarts> {
         self.assumed_starts.as_ref()
@@ -388,7 +400,8 @@ impl Subject {
     }
 }
 
-/// Explains that some leases of a decoded batch are ambiguous. `None` if their number is 0.
+/// A warning that `ambiguous` of the `leases` of a batch can be decoded in more than one way.
+/// `None` if `ambiguous` is 0.
 pub fn describe_ambiguity(ambiguous: usize, leases: usize) -> Option<String> {
     if ambiguous == 0 {
         return None;

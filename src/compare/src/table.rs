@@ -6,15 +6,16 @@ use leasehold_text::table::{table, widest_that_fits};
 
 use crate::timing::{Measurement, Timing};
 
-/// The smallest width of the name and the bytes. It aligns the tables of small batches.
+/// The minimum width of the first column, which has the name and the size. It gives the tables of
+/// small batches the same layout.
 const NAME_AND_BYTES_WIDTH: usize = 21;
 
-/// The texts of one row. A figure that is unknown is empty.
+/// The cells of one row of the printed table. The cell of an unknown figure is empty.
 #[derive(Clone, Debug, Default)]
 pub struct TableRow {
     /// The name of the format or the encoding.
     pub name: String,
-    /// The size.
+    /// The encoded size in bytes, with thousands separators.
     pub bytes: String,
     /// The size compared with the baseline, such as `37× smaller`.
     pub size_ratio: String,
@@ -24,7 +25,7 @@ pub struct TableRow {
     pub decode: TimeCells,
 }
 
-/// The texts of one time.
+/// The two cells that show the time to encode or to decode.
 #[derive(Clone, Debug, Default)]
 pub struct TimeCells {
     /// The median, with its unit.
@@ -44,7 +45,8 @@ impl TimeCells {
 }
 
 impl TableRow {
-    /// Without a baseline, the row has no ratios.
+    /// Formats a measurement, with its ratios to `baseline`. Without a baseline, the cells of the
+    /// ratios stay empty.
     pub fn new(name: &str, measured: &Measurement, baseline: Option<&Measurement>) -> Self {
         let ratio = baseline.map(|baseline| size_ratio(measured.bytes, baseline.bytes));
         Self {
@@ -68,8 +70,9 @@ impl TableRow {
     }
 }
 
-/// Formats the rows, with `heading` above their names. The ratios are relative to the row named
-/// `baseline`. Leaves out those of the sizes if the table would not fit 80 columns.
+/// Formats the rows as a table. `heading` is the title of the first column, and `baseline` is the
+/// name that the titles of the ratios show. The column with the size ratios is left out if the
+/// table would otherwise be wider than 80 characters.
 pub fn format_table(heading: &str, baseline: &str, rows: &[TableRow]) -> String {
     // The name and the bytes share a column, so that the large size of `naive` can use the room
     // beside its short name.

@@ -1,7 +1,8 @@
-//! The method behind the published times of encoders and decoders: interleaved rounds.
+//! Times encoders and decoders. All published times come from this method.
 //!
-//! A round runs each task once. A temporary slowdown of the machine thus affects all tasks, and the
-//! processor can't adapt its caches and branch predictions to one of them.
+//! Each function to measure is a *task*, and a *round* runs each task once. Because the tasks take
+//! turns, a temporary slowdown of the machine affects all of them, and the processor can't adapt
+//! its caches and branch predictions to a single one.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -24,10 +25,10 @@ const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 const HEAP_BLOCK_BYTES: usize = 8 << 20;
 const MAX_HEAP_BYTES: usize = 2 << 30;
 
-/// What a measurement may use.
+/// The time and the memory that a measurement may use.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
-    /// The time for all rounds. The minimum number of rounds can exceed it.
+    /// The time for all rounds together. [`MIN_ROUNDS`] rounds are run even if they take longer.
     pub time: Duration,
     /// The address space in which buffers are reused; see [`retain_freed_memory`].
     pub heap_bytes: usize,
@@ -46,9 +47,9 @@ impl Budget {
 /// The time of one run of a task, over all rounds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Timing {
-    /// Seconds. Other load on the machine affects it least.
+    /// The fastest run, in seconds. Other load on the machine affects this figure least.
     pub min: f64,
-    /// Seconds.
+    /// The median run, in seconds. The printed tables show this figure.
     pub median: f64,
     /// The 99th percentile by nearest rank, seconds. `None` with fewer than 100 rounds.
     pub p99: Option<f64>,
@@ -86,8 +87,8 @@ pub fn task<'a, T>(mut run: impl FnMut() -> T + 'a) -> Task<'a> {
     Box::new(move || drop(black_box(run())))
 }
 
-/// Returns the time of each task. The minimum number of rounds can exceed `budget`. `on_progress`
-/// gets the finished share, 0 to 1, after each round.
+/// Runs the tasks in rounds for about `budget`, but for at least five rounds, and returns the time
+/// of each task. After each round, `on_progress` gets the finished share, from 0 to 1.
 pub fn measure(
     tasks: Vec<Task<'_>>,
     budget: Duration,
@@ -169,7 +170,8 @@ pub(crate) fn measure_in_order(
     )
 }
 
-/// Returns how often the task must run for one sample.
+/// Runs a task twice to warm it up. Returns how often it must be repeated so that one sample lasts
+/// about [`MIN_SAMPLE_TIME`].
 fn warm_up(task: &mut Task<'_>) -> u32 {
     let once = run(task, 1).min(run(task, 1));
     MIN_SAMPLE_TIME.div_duration_f64(once).clamp(1.0, 1000.0) as u32
@@ -178,8 +180,8 @@ fn warm_up(task: &mut Task<'_>) -> u32 {
 fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
     let begin = now();
     (0..repeats).for_each(|_| task());
-    // glibc merges small freed blocks at the next large allocation. That must not count for the
-    // next task.
+    // glibc merges small freed blocks only at the next large allocation. We trigger that here, so
+    // that the time counts for the task that has freed them, and not for the next task.
     drop(black_box(Vec::<u8>::with_capacity(4096)));
     begin.elapsed()
 }
@@ -200,7 +202,8 @@ fn extend_heap(heap_bytes: usize) -> Option<Vec<u8>> {
         block.try_reserve_exact(bytes).ok()?;
         Some(black_box(block))
     };
-    // After a block is freed, glibc takes all smaller ones from the heap: see mallopt(3).
+    // Freeing a large block raises glibc's threshold for `mmap`, so that the smaller blocks below
+    // come from the heap. See mallopt(3).
     drop(allocate(2 * HEAP_BLOCK_BYTES));
     let count = heap_bytes / HEAP_BLOCK_BYTES;
     let mut blocks: Vec<_> = (0..count)

@@ -1,4 +1,7 @@
-//! The daemon's clocks: the time of the event loop at a chosen speed, and steps of the wall clock.
+//! The clocks of the daemon. The event loop asks a `ScaledClock` how long to sleep until its next
+//! event. That clock runs at the [`Speed`] of `--speed`, so a simulated cluster can run faster or
+//! slower than real time. A `ClockStepDetector` notices when the machine's wall clock is set, so
+//! that the log can warn of it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -45,8 +48,9 @@ impl FromStr for Speed {
 #[error("`{0}` is not a speed: expected a factor from 0.01 to 100000, or max")]
 pub struct SpeedError(String);
 
-/// The monotonic clock of a real driver: the [`uptime`] plus a year. The driver takes the origin of
-/// its clock for "long ago", which the start of the machine need not be.
+/// The monotonic clock of a real driver: the [`uptime`] plus a year. The driver treats time zero of
+/// this clock as "long ago". Without the extra year, that would be wrong on a machine that has only
+/// just booted.
 pub(crate) fn driver_time() -> LocalTime {
     uptime() + Duration::from_secs(365 * 86_400)
 }
@@ -55,7 +59,7 @@ pub(crate) fn driver_time() -> LocalTime {
 /// the wall clock does not change it, but the time in which the machine was suspended counts.
 #[derive(Debug)]
 pub(crate) struct ScaledClock {
-    /// The uptime at the start. It has another origin than the times of this clock.
+    /// The machine's uptime when this clock was created or last set.
     started_at: LocalTime,
     /// The time of this clock when the uptime was `started_at`.
     start: LocalTime,
@@ -105,7 +109,8 @@ impl ScaledClock {
         }
     }
 
-    /// Sets the clock to `time`.
+    /// Makes the clock show `time` now. The event loop does this after a stall, so that a
+    /// simulation continues where it stopped.
     pub(crate) fn resync(&mut self, time: LocalTime) {
         *self = Self::new(time, self.speed);
     }
@@ -119,7 +124,6 @@ pub(crate) struct ClockStepDetector {
 }
 
 impl ClockStepDetector {
-    /// Starts with the present offset.
     pub(crate) fn start() -> Self {
         let offset = wall_clock().offset_from(uptime());
         Self { offset }

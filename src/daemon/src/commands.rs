@@ -1,4 +1,8 @@
-//! The queue of commands to the event loop.
+//! The queue through which other threads reach the event loop.
+//!
+//! The event loop owns the driver or the simulated cluster, and runs on one thread. HTTP handlers,
+//! the sockets of nodes and the threads for store calls each send it a [`Command`] through a clone
+//! of the [`CommandQueue`].
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,7 +26,8 @@ use crate::store_client::StoreEvent;
 /// Time-out for the result of an admin command.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a request waits for the event loop to show the present traffic.
+/// How long an HTTP request waits for the event loop to copy the present traffic counts into the
+/// view.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A request of an administrator.
@@ -48,14 +53,14 @@ impl fmt::Display for AdminRequest {
 pub struct OperationRequest {
     /// The whole operation as text.
     pub description: String,
-    /// The name of its action.
+    /// The name of the operation's action, such as `stop-node`.
     pub action: String,
     /// Whether the action is a fault.
     pub is_fault: bool,
-    /// The command to a driver that has the same effect. Real processes can execute only such
-    /// operations.
+    /// The equivalent command to a driver, if there is one. A real driver refuses an operation
+    /// without such a command.
     pub command: Option<AdminCommand>,
-    /// The fields of the operation, for a state machine that executes it itself.
+    /// The JSON fields of the operation, from which a simulated cluster parses and executes it.
     pub fields: Map<String, Value>,
 }
 
@@ -64,7 +69,8 @@ pub struct OperationRequest {
 #[error("invalid operation: {0}")]
 pub struct InvalidOperation(#[from] serde_json::Error);
 
-/// Validates the fields of an operation. The daemon does not know their format.
+/// Validates the JSON fields of an operation. The caller supplies this function, because the format
+/// belongs to scenario files and the daemon does not depend on the simulator.
 pub type OperationParser = fn(Map<String, Value>) -> Result<OperationRequest, InvalidOperation>;
 
 /// Receives the result of an admin command.
@@ -77,25 +83,26 @@ pub enum Command {
     Stop,
     /// Execute an admin command and send the result.
     Admin(AdminRequest, AdminReply),
-    /// An input of a driver's process.
+    /// An input for a real driver, such as bytes from the socket of a node.
     Driver(DriverCommand),
     /// The result of a store call, or an event of the watch.
     Store(StoreEvent),
-    /// Bring the exchange in the view up to date, and reply then.
+    /// Copy the present peers and traffic counts of the exchange into the view, and then reply.
     ShowExchange(oneshot::Sender<()>),
 }
 
-/// An input of a driver's process that a simulated cluster does not have.
+/// An input that reaches a real driver from its nodes. A simulated cluster ignores these inputs.
 #[derive(Debug)]
 pub enum DriverCommand {
-    /// A node has connected from an address. If its credentials limit its name, that must be one of
-    /// these.
+    /// A node has connected from this IP address. The last field lists the node names under which
+    /// its token or certificate may join. `None` allows any name.
     Connected(ConnectionId, Socket, IpAddr, Option<Vec<String>>),
     /// An event of the socket of a node.
     Socket(ConnectionId, SocketEvent),
     /// The token or the certificate of a connection is no longer valid.
     Revoked(ConnectionId),
-    /// The load of a node in one window.
+    /// The load that a node has measured in one window of 10 s. The statistics poller has fetched
+    /// it.
     Load(LoadReport),
 }
 
@@ -122,18 +129,19 @@ impl CommandQueue {
         self.sender.send(command).is_ok()
     }
 
-    /// Ends the event loop.
+    /// Asks the event loop to end, without waiting for that.
     pub fn stop(&self) {
         self.send(Command::Stop);
     }
 
-    /// The number of a new connection.
+    /// Returns an id that no other connection of this process has.
     pub(crate) fn next_connection_id(&self) -> ConnectionId {
         1 + self.last_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the view has the present traffic of the exchange. If the event loop is busy or
-    /// has ended, the view keeps the earlier traffic, so that `/metrics` still answers.
+    /// Asks the event loop to copy the present traffic counts of the exchange into the view, and
+    /// waits for that. If the event loop is busy or has ended, this gives up and the view keeps the
+    /// older counts, so that `/metrics` still answers.
     pub(crate) async fn refresh_exchange(&self) {
         let (sender, shown) = oneshot::channel();
         self.send(Command::ShowExchange(sender));

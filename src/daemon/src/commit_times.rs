@@ -1,4 +1,5 @@
-//! `CommitHistograms`: the times of the batches that this process has committed.
+//! Collects how long this process took to encode and to store each of its batches. The
+//! `ViewUpdater` adds each commit, and shows the medians and the 99th percentiles in the status.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::status::{CommitTimes, Percentiles};
 /// Each time is kept to within 1 %.
 const SIGNIFICANT_DIGITS: u8 = 2;
 
-/// A longer time counts as this one.
+/// The upper limit of the histograms. Longer times are recorded as this value.
 const MAX_TIME: Duration = Duration::from_secs(3_600);
 
 /// The distributions behind the [`CommitTimes`], in nanoseconds.
@@ -44,7 +45,7 @@ impl CommitHistograms {
         self.has_simulated_delays |= has_simulated_delay;
     }
 
-    /// `None` before the first commit.
+    /// The percentiles of all commits so far, or `None` before the first commit.
     pub(crate) fn times(&self, is_sync_deferred: bool) -> Option<CommitTimes> {
         (!self.store.is_empty()).then(|| CommitTimes {
             commits: self.store.len(),

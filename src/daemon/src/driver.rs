@@ -1,4 +1,9 @@
-//! [`DriverRuntime`]: the [`Driver`] of `leasehold driver`, with its sockets and its timers.
+//! Connects one [`Driver`] to the real world, for `leasehold driver`.
+//!
+//! The driver decides all grants and renewals, but does no I/O. [`DriverRuntime`] gives it the time
+//! of this machine, its ticks, the replies of the store and the bytes from its nodes. It sends the
+//! driver's packets to the sockets, and returns its store requests to the event loop. It also fills
+//! in the status from what the nodes report to the driver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -43,28 +48,33 @@ use crate::view::View;
 /// The index of the only driver of this process.
 const DRIVER_INDEX: usize = 0;
 
-/// A driver in real time.
+/// A real driver with its connections and timers, as a state machine for the event loop.
 pub struct DriverRuntime {
     driver: Driver,
     settings: Arc<ProcessSettings>,
     /// Maximum number of bytes that wait to be sent on one connection.
     queue_bytes: u64,
-    /// The version of the record whose changes were reported last.
+    /// The catalog (the cluster's tables, nodes and settings) as it was last reported.
+    /// `show_catalog` compares it with the driver's catalog to find the changes.
     catalog: Arc<Catalog>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// When each connection has something to send.
+    /// The next time at which to ask the driver for packets, for each connection. Earliest first.
     timers: BTreeSet<(LocalTime, ConnectionId)>,
     started_at: LocalTime,
     now: LocalTime,
     next_tick_at: LocalTime,
-    /// Whether the driver waits for [`DriverInput::NextSlice`].
+    /// Whether the driver has more replicas to compute. It does that for one part (a slice) of the
+    /// partitions at a time, and continues when it gets [`DriverInput::NextSlice`].
     is_slice_due: bool,
-    /// The machine's clock minus the event loop's. It changes only while the nodes find the clock
-    /// wrong.
+    /// The machine's wall clock minus the event loop's time, as read at the start. It is read
+    /// again only while an inactive driver's clock is wrong, because an operator may correct the
+    /// clock.
     clock_offset: SignedDuration,
-    /// Whether the log has said that the cluster has a later generation.
+    /// Whether a node has reported a later generation of the cluster than this driver's, as of the
+    /// last tick. It keeps the warning from being logged at every tick.
     is_outdated: bool,
-    /// Why a node was last refused. A node that tries again is not logged again.
+    /// The reason that was logged for the last refusal of a node. A refused node keeps trying, so
+    /// the same reason is not logged again.
     logged_refusal: Option<String>,
     served: ServedGroups,
     outputs: Vec<DaemonOutput>,
@@ -155,7 +165,8 @@ impl DriverRuntime {
                         event,
                     });
                 }
-                // The node has lost its connection. The driver repeats the offer.
+                // The driver sends offers as packets. It returns one here only if the node has no
+                // connection, and it repeats the offer later.
                 DriverOutput::Placement(Output::Offers(..) | Output::Prepare(..))
                 | DriverOutput::Topology(_) => {}
                 DriverOutput::Catalog => self.show_catalog(),
@@ -216,7 +227,8 @@ impl DriverRuntime {
         if let Some(connection) = self.connections.remove(&id) {
             self.timers.remove(&(connection.timer_at, id));
             let endpoint = self.driver.endpoint();
-            // A node that has joined gets an event instead.
+            // Only a node that was refused before it joined is logged here. For a node that has
+            // joined, the event `Disconnected` logs the reason.
             if let Some(CloseReason::Refused(reason)) = endpoint.close_reason(id)
                 && endpoint.peer(id).is_none()
                 && self.logged_refusal.as_ref() != Some(reason)
@@ -251,7 +263,8 @@ impl DriverRuntime {
         self.settings = Arc::new(self.settings.with_catalog(&self.catalog));
     }
 
-    /// Says that no partition is served because the driver waits for earlier leases, if that is so.
+    /// The error for the status if no partition is served because the driver must wait for earlier
+    /// leases to expire. `None` in any other situation.
     fn wait_error(&self, status: &Status) -> Option<String> {
         let wait = self.driver.placement().lease_wait()?.remaining;
         if status.served > 0 {
@@ -284,8 +297,9 @@ impl DriverRuntime {
             .filter_map(|(id, connection)| Some((&endpoint.peer(*id)?.node.name, connection.peer)));
         let addresses: BTreeMap<_, _> = connected.collect();
         for peer in &mut peers {
-            // Requests to a node's server contain the token. They go only to the machine from which
-            // the node has sent it.
+            // This driver sends its token with each request to a node's HTTP server. So an address
+            // that the node has named is dropped unless it has the IP address from which the node
+            // connected. Otherwise a node could direct the token to another machine.
             let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());
             peer.address.take_if(|address| {
                 addresses
@@ -464,7 +478,9 @@ impl StateMachine for DriverRuntime {
         let time = self.cluster_time(self.now);
         let served = |member: &Member| member.served_count(time, placement.longest_lease());
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
-        // A holder that the active driver counts as up has confirmed its leases, or does not serve.
+        // For these nodes, this driver knows what they serve: a node that reports to the active
+        // driver serves only what it has reported. A standby relies on a report only while that
+        // shows served partitions. The leases of all other nodes count as unknown.
         let reporting = members.values().filter(|member| {
             member.status.is_some() && (placement.role().is_active() || served(member) > 0)
         });
@@ -483,7 +499,8 @@ impl StateMachine for DriverRuntime {
                     NodeState::ServiceDown
                 }
                 Some(member) if member.is_up || member.status.is_some() => NodeState::Up,
-                // It may be running, and serve until its leases expire.
+                // The node does not report to this driver, but it may still be running and serve
+                // until its leases expire.
                 _ if member.map_or(status.unknown, held_by) > 0 => NodeState::Unknown,
                 _ => NodeState::Down,
             };
@@ -542,8 +559,9 @@ impl StateMachine for DriverRuntime {
     }
 }
 
-/// Warns of each node that has returned with another availability zone, or with none. A forgotten
-/// flag is easy to miss, and can put all replicas of a partition into one real zone.
+/// Warns of each node that has returned with another availability zone, or with none. It is easy to
+/// forget `--availability-zone` at a restart, and all replicas of a partition can then end up in
+/// one real zone.
 fn warn_of_changed_zones(old: &MemberStates, new: &MemberStates) {
     for name in new.zone_changes_since(old) {
         warn!(
@@ -558,19 +576,23 @@ fn warn_of_changed_zones(old: &MemberStates, new: &MemberStates) {
 /// Finds the periods in which the nodes report fewer served groups than before.
 #[derive(Clone, Copy, Debug, Default)]
 struct ServedGroups {
-    /// The highest number so far, without groups that were dropped.
+    /// The highest number of served groups so far. It is lowered when tables are dropped.
     highest: u64,
-    /// The last time at which the nodes have reported that number.
+    /// The last time at which the nodes reported `highest` served groups. A period without service
+    /// is counted from then.
     complete_at: Option<LocalTime>,
-    /// The highest number of groups that were certainly not served since then.
+    /// The largest number by which the served groups have certainly been below `highest` since
+    /// `complete_at`.
     lost: u64,
-    /// Since when some group is certainly not served, also one that is new.
+    /// Since when at least one group is certainly not served. This includes new groups that have
+    /// never been served.
     missing_since: Option<LocalTime>,
 }
 
 impl ServedGroups {
-    /// Writes the present period into the status, or one that has just ended. `reported_at` is the
-    /// time of the oldest report in `status.served`.
+    /// Takes the counts of `status`, and sets `status.outage` if a period without service is going
+    /// on or has just ended. `reported_at` is the time of the oldest node report that
+    /// `status.served` includes.
     fn update(
         &mut self,
         now: LocalTime,
@@ -585,7 +607,8 @@ impl ServedGroups {
         let complete_at = *self.complete_at.get_or_insert(reported_at);
         let to = (status.served >= self.highest).then_some(status.time);
         if self.lost > 0 {
-            // The driver may have moved its clock since then.
+            // The start is kept as monotonic time and converted only now. The driver may have
+            // corrected its clock meanwhile, and that step must not count as unserved time.
             let from = cluster_time(complete_at);
             status.outage = Some(UnservedPeriod {
                 from: from.millis(),

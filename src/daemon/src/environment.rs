@@ -1,4 +1,5 @@
-//! [`SystemEnvironment`]: the clock and the random numbers of this machine.
+//! Gives the code that creates, starts and restores a cluster the real clock, real random numbers
+//! and real sleeps. That code is in the crate `metadata`, which may not use them directly.
 
 use std::time::Duration;
 

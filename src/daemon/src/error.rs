@@ -1,4 +1,4 @@
-//! [`DaemonError`].
+//! The errors that keep the daemon from starting, or that end its event loop.
 
 use std::path::PathBuf;
 
@@ -18,9 +18,9 @@ pub enum DaemonError {
     /// The data directory can't be created.
     #[error("can't create the data directory {}: {reason}", path.display())]
     Directory {
-        /// The directory.
+        /// The path of the data directory.
         path: PathBuf,
-        /// The reason.
+        /// The error of the operating system, as text.
         reason: String,
     },
     /// Another process uses the store.

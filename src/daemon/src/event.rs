@@ -1,4 +1,7 @@
-//! What a [`StateMachine`](crate::state_machine::StateMachine) returns to the event loop.
+//! The outputs that a [`StateMachine`](crate::state_machine::StateMachine) returns to the event
+//! loop: store calls to execute, answers to send, and events to show. A real driver and a simulated
+//! cluster both translate their own outputs into these types, so the rest of the daemon treats them
+//! alike.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +41,8 @@ pub enum DaemonEvent {
     Driver { driver: usize, event: DriverEvent },
     /// The clock of a driver has become wrong, or right again.
     DriverClock { driver: usize, state: ClockState },
-    /// A driver adds this time to its machine's clock from now on.
+    /// A driver has corrected its clock. From now on, its cluster time is its machine's clock plus
+    /// `added`.
     DriverClockMoved {
         driver: usize,
         added: SignedDuration,
@@ -55,14 +59,15 @@ pub enum DaemonEvent {
     Local(LocalClusterEvent),
 }
 
-/// An event that only a process with a whole cluster can observe.
+/// An event of a simulated cluster. A real driver can't observe these events, because it sees only
+/// itself.
 #[derive(Clone, Debug)]
 pub enum LocalClusterEvent {
     /// The driver with this index has started.
     DriverUp(usize),
     /// The driver with this index has stopped.
     DriverDown(usize),
-    /// An operation was executed.
+    /// An operation of the scenario or of an administrator was executed.
     OperationExecuted {
         /// The operation as text.
         description: String,
@@ -73,13 +78,13 @@ pub enum LocalClusterEvent {
     OperationRefused(String),
     /// All faults have ended.
     Healed,
-    /// Nodes serve groups that had no server. For each that was served before, this has the time
-    /// without a server.
+    /// Nodes have begun to serve some groups that were unserved. The list says how long each
+    /// interruption lasted. Groups that are served for the first time are left out.
     ServingStarted(Vec<Duration>),
-    /// An outage that the simulation measures has begun, changed or ended. After its end, it can
-    /// still get a cause.
+    /// An outage that the simulation measures has begun, changed or ended. An ended outage is
+    /// reported again if a driver finds its cause later.
     Outage(Arc<OutageRecord>),
-    /// The watch of the process with this name could not resume after a compaction, so it has read
-    /// the leases again.
+    /// The simulated process with this name has read all leases again, because history compaction
+    /// deleted revisions that its watch had not delivered yet.
     WatchResynced(String),
 }

@@ -1,4 +1,5 @@
-//! Writes the log line for each [`DaemonEvent`].
+//! Turns each [`DaemonEvent`] into a log line, and chooses its level. The `ViewUpdater` calls this
+//! for every event. Outages are logged in `outage_reporter.rs` instead.
 
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::DriverEvent;
@@ -144,9 +145,9 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
                 own, active, "taking over: this driver reaches more nodes than the active one"
             );
         }
-        // One for each lease or batch.
+        // These events occur for every batch or lease, which is too often for the log.
         DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => {}
-        // `OutageLog` logs its begin and its end.
+        // `OutageReporter` logs the start and the end of each outage.
         DriverEvent::Outage(_) => {}
         event => debug!(driver, ?event, "driver event"),
     }

@@ -1,5 +1,13 @@
-//! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real
-//! store.
+//! The main loop of `leasehold run` and `leasehold driver`.
+//!
+//! [`EventLoop`] sleeps until a command arrives or its [`StateMachine`] has an event due, such as a
+//! driver's tick. It then lets the state machine run, sends the resulting requests to the store,
+//! hands the replies back, and updates the view. Every grant and renewal passes through here on its
+//! way to the store.
+//!
+//! A *stall* is a time in which the loop should have run but did not, because the process was
+//! suspended or overloaded. The *progress* is the position of a simulation in its scenario, which
+//! is stored so that the next run can continue from there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,16 +36,18 @@ use crate::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::view::View;
 use crate::view_updater::ViewUpdater;
 
-/// Maximum number of queued commands that are handled before due events.
+/// Maximum number of queued commands that one turn of the loop handles before it processes the due
+/// events. A flood of commands thus can't hold up a renewal.
 const MAX_COMMANDS_PER_TURN: usize = 1_024;
 
-/// Shortest real time between two runs of the periodic tasks.
+/// Shortest real time between two periodic updates of the view.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Real time by which an event must be late to count as a stall. Less with short leases.
+/// Real time by which an event must be late for the loop to count as stalled. It is scaled down if
+/// the lease interval is short.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// How long to wait for queued messages of other processes after a stall.
@@ -52,26 +62,29 @@ const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 pub struct EventLoop {
     machine: Box<dyn StateMachine>,
     store: StoreClient,
-    /// The store without injected faults, for the progress of a scenario and the measured
-    /// outages.
+    /// The store without injected faults. A simulation writes its position in the scenario and its
+    /// measured outages to it.
     progress_store: Arc<dyn Metastorage>,
-    /// Whether the last write of that progress has failed.
+    /// Whether the last attempt to store the position in the scenario has failed. Only the first
+    /// failure of a series is logged.
     has_progress_failed: bool,
     view: ViewUpdater,
     clock: ScaledClock,
     speed: Speed,
-    /// When the event loop ends.
+    /// The time at which `run_for` is over, or `LocalTime::MAX` if the loop runs until it is
+    /// stopped.
     end: LocalTime,
     run_for: Option<Duration>,
-    /// Whether cluster time waits while the store refuses a call. At full speed, a full disk would
-    /// otherwise cost days of cluster time. Injected failures always reach the drivers.
+    /// Whether cluster time stops while the store refuses a call. That is so at full speed, where
+    /// a full disk would otherwise cost days of cluster time. It is not so with injected store
+    /// faults, because the drivers are meant to see those.
     waits_for_refused_calls: bool,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
-    /// The clients that wait for answers.
+    /// The channels to the clients whose admin requests have no answer yet.
     replies: BTreeMap<CommandId, AdminReply>,
-    /// The time from which the latest revision is visible. No later revision may be visible before
-    /// it.
+    /// The time from which the drivers and nodes see the latest revision of the watch. Later
+    /// revisions are never delivered before this time, so a delay can't reorder them.
     last_visible_at: LocalTime,
     tasks_run_at: Option<Instant>,
 }
@@ -88,14 +101,17 @@ impl EventLoop {
         let start = if recovered.machine.is_simulated() {
             recovered.machine.now()
         } else {
-            // The time since the driver was created must not be missing on its clock.
+            // A real driver's clock must include the time since the driver was created, so read the
+            // machine's clock instead of `machine.now()`.
             driver_time()
         };
-        // Before the store is called, which may take seconds.
+        // Start the clock before the store calls below. They may take seconds, which the clock
+        // would otherwise miss.
         let clock = ScaledClock::new(start, speed);
         let end = run_for.map_or(LocalTime::MAX, |run_for| start + run_for);
         let leases = recovered.state.as_ref().zip(recovered.update.as_ref());
-        // The view has the store without injected faults.
+        // The view always has the plain store. If `store` is another object, it is the wrapper that
+        // injects faults.
         let has_injected_faults = !Arc::ptr_eq(&store.store, view.store());
         Ok(Self {
             store: StoreClient::new(
@@ -166,7 +182,8 @@ impl EventLoop {
         let result = self.run_loop(commands);
         self.view.refresh(&mut *self.machine, Duration::ZERO);
         self.store.end_threads();
-        // The summary says how many outages could not be stored.
+        // An error is ignored here, because the summary at the end of the run says how many outages
+        // could not be stored.
         let _ = self.machine.store_outages(&*self.progress_store, true);
         if result.is_ok()
             && let Err(error) = self.machine.store_progress(&*self.progress_store, true)
@@ -180,7 +197,8 @@ impl EventLoop {
 
     fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         if self.is_time_shared() {
-            // The store calls of the start are no stall.
+            // Skip the time that the store calls of the start have taken, so that the first turn
+            // does not report it as a stall.
             self.machine.advance_to(self.loop_time());
         }
         loop {
@@ -280,7 +298,7 @@ impl EventLoop {
             Command::Store(event) => return self.on_store_event(event),
             Command::ShowExchange(shown) => {
                 self.view.show_exchange(&*self.machine);
-                // The request may have stopped waiting.
+                // Sending fails if the HTTP request has stopped waiting, which does no harm.
                 let _ = shown.send(());
             }
             Command::Driver(command) => self.machine.on_command(self.loop_time(), command),
@@ -296,10 +314,12 @@ impl EventLoop {
             Some(now) => (now.max(due), now - due),
             None => (LocalTime::MAX, Duration::ZERO),
         };
-        // Events at `end` are not processed.
+        // Stop one microsecond before `end`, so that events at exactly that time are not processed.
         let outputs = self.machine.step_until(until.min(self.end - MICROSECOND));
         self.apply_outputs(outputs)?;
-        // The next store call may be a renewal away.
+        // The watch has missed revisions, and the leases could not be read again. Retry now: the
+        // watch is otherwise read only after a store call, and there may be none until the next
+        // renewal.
         if self.store.is_watch_behind() {
             self.read_watch(self.machine.now())?;
         }
@@ -307,7 +327,8 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Stores the progress if it has changed. After a failure, the next call tries again.
+    /// Stores the position of a simulation in its scenario, if that has changed. After a failure,
+    /// the next call tries again.
     fn store_progress(&mut self) {
         let result = self.machine.store_progress(&*self.progress_store, false);
         if let Err(error) = &result
@@ -339,7 +360,8 @@ impl EventLoop {
         let Some(reply) = self.replies.remove(&id) else {
             return;
         };
-        // The next request of the client must find the change, also after a crash.
+        // Update the view and sync the store before answering, so that the client's next request
+        // finds the change, even after a crash.
         self.view.refresh(&mut *self.machine, Duration::ZERO);
         if self.view.sync_store() {
             let _ = reply.send(answer);
@@ -354,7 +376,8 @@ impl EventLoop {
             } => {
                 return Err(DaemonError::Halted(reason.clone()));
             }
-            // The driver's time-out is over, but the write is still running: its result counts.
+            // The driver has stopped waiting for a write that is still running on its thread. Don't
+            // report the outcome as unknown, because the real result will arrive.
             DaemonEvent::Driver {
                 event: DriverEvent::WriteUnknown(_),
                 ..
@@ -407,7 +430,9 @@ impl EventLoop {
         let latency = self.machine.draw_store_latency();
         if let Some(write) = &mut completed.write {
             let mut delay = self.machine.injected_store_delay();
-            // The usual latency of the simulated store only stands for the time of the real one.
+            // The default latency of the simulated store is only a stand-in for the real store's
+            // time, which was measured already. So the latency is added only if the scenario asks
+            // for a slow store.
             if self.machine.has_slow_store() {
                 delay += latency;
             }
@@ -436,7 +461,8 @@ impl EventLoop {
         self.read_watch(completed_at)
     }
 
-    /// Handles the new revisions of a watch that is read in place.
+    /// Handles the new revisions of the store's watch. Does nothing if the watch has its own
+    /// thread, which sends the revisions as commands.
     fn read_watch(&mut self, visible_at: LocalTime) -> Result<(), DaemonError> {
         while let Some((event, decode_time)) = self.store.next_watched()? {
             self.on_watched(visible_at, &event, decode_time);
@@ -481,9 +507,12 @@ impl EventLoop {
         self.view.refresh(&mut *self.machine, late);
     }
 
-    /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on.
-    /// Above real time the simulation can be behind the clock, which costs the simulated nodes no
-    /// lease.
+    /// The cluster time at which a batch counts as stored, for example for its margin. The cluster
+    /// sees the batch from `visible_at` on.
+    ///
+    /// If store calls run on threads, the present time counts if it is later. Otherwise only
+    /// `visible_at` counts: a fast simulation can fall behind the loop's clock, but its nodes don't
+    /// notice that.
     fn stored_time(&self, visible_at: LocalTime) -> ClusterTime {
         if self.store.has_threads() {
             self.machine.cluster_time(self.loop_time().max(visible_at))
@@ -492,14 +521,14 @@ impl EventLoop {
         }
     }
 
-    /// The time of the event loop; at full speed that of the latest event.
+    /// The present time of the event loop. At full speed, this is the time of the latest event.
     fn loop_time(&self) -> LocalTime {
         self.clock.now().unwrap_or(self.machine.now())
     }
 }
 
-/// Waits for a command. Without a time-out it reads no clock, which would slow a simulation at full
-/// speed.
+/// Waits up to `timeout` for a command. A zero time-out takes a path that reads no clock, because
+/// that would slow a simulation at full speed.
 fn receive(commands: &Receiver<Command>, timeout: Duration) -> Result<Command, RecvTimeoutError> {
     if !timeout.is_zero() {
         return commands.recv_timeout(timeout);

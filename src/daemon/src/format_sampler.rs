@@ -1,8 +1,10 @@
-//! [`FormatSampler`]: encodes and decodes the present leases in three formats, from time to time.
+//! Measures from time to time how large the present leases are in the formats `naive`, `compact`
+//! and `columnar`, and how long they take to encode and decode. The result is called a *sample*,
+//! and the status and the metrics show the latest one.
 //!
-//! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or
-//! change a trace. `SampleRecorder` puts the times of some samples into the size records, where
-//! they outlast the process.
+//! The [`FormatSampler`] has its own thread, and reads only the [`View`]. So it can't delay a
+//! driver or change the events of a simulation. `SampleRecorder` puts the times of some samples
+//! into the size records, where they outlast the process.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,16 +27,16 @@ use crate::view::View;
 /// Shortest real time between two samples.
 const MIN_PAUSE: Duration = Duration::from_millis(2_500);
 
-/// Longest real time between two samples. A sample can take any time if the process is suspended
-/// during it.
+/// Longest real time between two samples. The pause grows with the duration of a sample, and a
+/// sample can seem to take hours if the process is suspended during it.
 const MAX_PAUSE: Duration = Duration::from_secs(120);
 
-/// Shortest real time between two samples at full speed, where the event loop takes the samples for
-/// the history.
+/// Shortest real time between two samples at full speed. There the event loop takes its own samples
+/// for the size records, so this thread only feeds the status.
 const MIN_PAUSE_AT_FULL_SPEED: Duration = Duration::from_secs(30);
 
-/// Within these limits, a pause is this many times as long as the sample before it. So samples take
-/// 1 % of a core.
+/// A pause is this many times as long as the sample before it, but between `MIN_PAUSE` and
+/// `MAX_PAUSE`. So sampling takes about 1 % of a core.
 const PAUSE_FACTOR: u32 = 100;
 
 /// Real time between two looks for a new batch.
@@ -44,7 +46,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// never shown or stored.
 pub(crate) const MEASUREMENTS_PER_SAMPLE: usize = 3;
 
-/// If a sample has taken longer, the end of the process does not wait for another one.
+/// When the process ends, the last batch is sampled only if the previous sample took at most this
+/// long.
 const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
 
 /// A larger `naive` batch is not encoded, because that would multiply the memory of the process.
@@ -71,7 +74,8 @@ impl FormatSampler {
 
     /// Samples the last batch, unless samples take long, and waits for the end of the thread.
     pub fn finish(self) {
-        // Both fail only after a panic of the thread, which is printed already.
+        // These two calls fail only if the thread has panicked, and the panic has been printed
+        // already.
         let _ = self.finish.send(());
         let _ = self.thread.join();
     }
@@ -107,7 +111,7 @@ fn run(view: &View, finished: &Receiver<()>) {
     }
 }
 
-/// The real time until the next measurement.
+/// The real time to wait after a sample that took `sample_time`.
 pub(crate) fn pause_after(sample_time: Duration) -> Duration {
     sample_time
         .saturating_mul(PAUSE_FACTOR)

@@ -1,4 +1,7 @@
-//! [`HistoryPins`]: keeps history compaction away from the revisions that are being read.
+//! Keeps history compaction from deleting revisions that are still being read.
+//!
+//! A long read, such as a backup, takes a [`HistoryPin`]. While the pin exists, the store client
+//! lowers each compaction request of a driver to the pinned revision.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -10,8 +10,8 @@
 //! * [`recovery`] opens the store;
 //! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state
 //!   machine reports;
-//! * `view_updater.rs`, `event_log.rs` and `outage_log.rs` write these reports into the [`view`],
-//!   the `metrics` and the log;
+//! * `view_updater.rs`, `event_log.rs` and `outage_reporter.rs` write these reports into the
+//!   [`view`], the `metrics` and the log;
 //! * the view holds the [`status`], the `timeline`, the [`node_loads`] and the [`history_pins`],
 //!   and sends each [`live_event`] to its subscribers;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
@@ -36,7 +36,7 @@ pub mod live_event;
 mod metrics;
 pub mod node_client;
 pub mod node_loads;
-mod outage_log;
+mod outage_reporter;
 pub mod recovery;
 mod sample_recorder;
 pub mod server;

@@ -1,4 +1,5 @@
-//! [`LiveEvent`] and its parts: the events that the daemon sends to subscribers.
+//! The events that the daemon sends to the clients of `GET /v1/events`, such as the dashboard. The
+//! `ViewUpdater` creates them, and the view passes them to its subscribers and to the timeline.
 
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
@@ -105,7 +106,7 @@ impl LiveEvent {
         self.group().is_none() && !matches!(self, Self::Stored(_))
     }
 
-    /// Why a batch was not stored.
+    /// The reason of a `WriteUnconfirmed` event, or `None` for any other event.
     pub(crate) fn write_error(&self) -> Option<&str> {
         match self {
             Self::WriteUnconfirmed { reason, .. } => Some(reason),
@@ -114,24 +115,24 @@ impl LiveEvent {
     }
 }
 
-/// A lease in a stored batch.
+/// The data of an event about one lease: the lease, and the batch that has changed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseInfo {
     /// Revision of the batch.
     pub revision: u64,
-    /// Time of the batch.
+    /// Cluster time of the batch, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// The lease.
+    /// The lease that the event is about.
     pub lease: Lease,
 }
 
 /// Size and timing of a stored batch.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct BatchStats {
-    /// Its size record.
+    /// The size record that was stored with the batch.
     #[serde(flatten)]
     pub row: SizeRecord,
-    /// Its timing, if it is a renewal.
+    /// The margin and the lateness of the batch, if it is a renewal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal: Option<Renewal>,
 }

@@ -1,4 +1,6 @@
-//! The daemon's metrics for Prometheus.
+//! The counters and histograms that the event loop updates while it runs. `server/metrics.rs`
+//! serves them at `/metrics` for Prometheus, together with the gauges that it computes for each
+//! request.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -46,7 +48,7 @@ pub struct Metrics {
     pub renewals: Counter,
     /// Accepted leases that expired, except those that ended as planned.
     pub expired: Counter,
-    /// Offers of new leases, by result, by result: `accepted`, `redirected`, `cancelled`.
+    /// Offers of new leases, by result: `accepted`, `redirected`, `cancelled`.
     pub negotiations: Family<Label, Counter>,
     /// Batch writes by result: `committed`, `conflict`, `unknown`, `failed`.
     pub writes: Family<Label, Counter>,
@@ -58,11 +60,12 @@ pub struct Metrics {
     pub snapshot_bytes: Counter,
     /// The counter of `stored_bytes` for deltas.
     pub delta_bytes: Counter,
-    /// The counter of `stored_bytes` for everything else.
+    /// The counter of `stored_bytes` for all that is no batch, such as heartbeats and size
+    /// records.
     pub bookkeeping_bytes: Counter,
-    /// Bytes of the same batches in the naive format.
+    /// Bytes that the stored batches would have taken in the naive format.
     pub naive_bytes: Counter,
-    /// Bytes of the latest stored record.
+    /// Bytes of the latest stored snapshot or delta.
     pub last_bytes: Gauge,
     /// Time to encode a batch and its checksum.
     pub encode_time: Histogram,
@@ -72,13 +75,13 @@ pub struct Metrics {
     pub decode_time: Histogram,
     /// Time from the store's reply to a batch write until the watch has delivered the batch.
     pub watch_latency: Histogram,
-    /// The margin of each renewal.
+    /// The time that was left on the leases when their renewal was stored, minus the maximum skew.
     pub margin: Histogram,
     /// Cluster time from when a renewal was due until it was stored.
     pub lateness: Histogram,
     /// Delay of the event loop: time from when an event was due until it was handled.
     pub lag: Histogram,
-    /// Steps of this machine's clock.
+    /// How often this machine's wall clock has jumped by more than the maximum skew.
     pub clock_steps: Counter,
     /// Seconds of cluster time in a second of real time; 0 at full speed.
     pub speed: Gauge<f64, AtomicU64>,
@@ -186,7 +189,6 @@ impl Metrics {
     }
 }
 
-/// Records a duration.
 pub(crate) fn observe(histogram: &Histogram, time: Duration) {
     histogram.observe(time.as_secs_f64());
 }

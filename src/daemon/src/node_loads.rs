@@ -1,4 +1,7 @@
-//! The loads that the nodes have reported.
+//! The loads that the nodes have reported, as the view keeps them for `/v1/hot` and the metrics.
+//!
+//! A node measures the cost of its client requests in *windows* of 10 s, and reports each window
+//! after it has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +18,21 @@ pub type NodeLoads = BTreeMap<NodeName, NodeLoad>;
 pub struct NodeLoad {
     /// The load of one window, by group and key.
     pub snapshot: Arc<KeySnapshot>,
-    /// When it arrived.
+    /// The cluster time at which this process received the snapshot.
     pub received_at: ClusterTime,
-    /// Why there is no newer one, if there should be.
+    /// Why the last attempt to fetch a newer snapshot has failed, if it has.
     pub error: Option<String>,
 }
 
-/// The reported loads of the nodes.
+/// The latest load of each node. Once the cluster is idle, this also keeps the last loads that had
+/// requests, so that `/v1/hot` can still show them.
 #[derive(Debug, Default)]
 pub(crate) struct LoadWindows {
     pub latest: Arc<NodeLoads>,
     /// The newest window in which any node had requests.
     window_with_requests: Option<u64>,
-    /// `latest` as it was in that window, once a later window without requests is reported.
+    /// A copy of `latest` from the last window that had requests. It is set when a later window
+    /// without requests is reported, and cleared by new requests.
     pub before_idle: Option<Arc<NodeLoads>>,
 }
 

@@ -1,4 +1,8 @@
-//! Start of the daemon: opens the store, and writes the instance file.
+//! The first steps of the daemon: opening the store, and writing the instance file.
+//!
+//! The *instance file* is `instance.json` in the data directory. It names the process that runs on
+//! the directory and its URL, so that a command with the same `--data` can ask that process instead
+//! of opening the locked store.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -28,17 +32,19 @@ pub enum StoreKind {
     Sled(PathBuf),
     /// In memory, until the process ends.
     Memory,
-    /// etcd.
+    /// An etcd cluster, which several drivers can share.
     Etcd(Box<EtcdOptions>),
 }
 
 impl StoreKind {
-    /// Follows the certificate files for etcd, for the warnings and the metric of their expiry.
+    /// Loads the certificate files for etcd and keeps reloading them, only so that the log and the
+    /// metrics can report their expiry. `None` if there are no such files, or they can't be loaded.
     pub fn certificates(&self) -> Option<Tls> {
         let Self::Etcd(options) = self else {
             return None;
         };
-        // A pipe can be read only once, and the store needs it.
+        // A certificate may come from a pipe, which can be read only once. The client of etcd needs
+        // that one read.
         if ![&options.cacert, &options.cert, &options.key]
             .into_iter()
             .flatten()
@@ -104,8 +110,8 @@ pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
 }
 
 /// Closes the store of a data directory, replaces its file with a smaller one, and opens it again.
-/// [`open`] does not do that, because its command may still be refused. `store` must have no
-/// clones.
+/// This is separate from [`open`], because a command may still be refused after it has opened the
+/// store. `store` must have no clones.
 ///
 /// # Errors
 /// If the store can't be opened again, for example because another process has opened it meanwhile.
@@ -209,7 +215,9 @@ impl Instance {
         let source = file.metadata().ok()?;
         let text = BufReader::new(file.take(MAX_INSTANCE_BYTES));
         let mut instance: Self = serde_json::from_reader(text).ok()?;
-        // The owner of the file chooses the URL too, and must not be sent a secret of another user.
+        // The owner of the instance file chooses both the URL and the token file. Ignore a token
+        // file that this owner may not read, or a command of another user would send that user's
+        // secret to the owner's URL.
         instance
             .token_file
             .take_if(|path| !may_read_for(&source, path));
@@ -220,7 +228,8 @@ impl Instance {
     pub fn write(&self, data: &Path) -> io::Result<()> {
         let mut text = serde_json::to_vec(self)?;
         text.push(b'\n');
-        // A killed process of another user may have left its file, whose owner must not be kept.
+        // A killed process of another user may have left its instance file. Create a new file
+        // instead of overwriting that one, because `read` trusts the file according to its owner.
         Self::remove(data);
         let mut file = File::create_new(data.join(INSTANCE_FILE))?;
         file.write_all(&text).inspect_err(|_| Self::remove(data))

@@ -1,5 +1,7 @@
-//! `SampleRecorder`: adds the times of three formats to some of the size records that this process
-//! stores.
+//! Adds the times to encode and decode the leases in three formats to some of the size records that
+//! this process stores, so that `leasehold sizes` can show them later. The store client asks the
+//! `SampleRecorder` before each batch write. One measurement of these times is called a *sample*
+//! (see `format_sampler.rs`).
 //!
 //! The times are part of a size record, and not a write of their own. So they create no revision,
 //! and no driver notices them.
@@ -21,14 +23,17 @@ use crate::format_sampler::{
 use crate::status::FormatMeasurement;
 use crate::view::View;
 
-/// Above this speed, the samples of the thread would be minutes of cluster time apart.
+/// The highest speed at which the samples come from the thread of the `FormatSampler`. At higher
+/// speeds, that thread's samples would be minutes of cluster time apart.
 const MAX_SPEED_FOR_THREAD: f64 = 25.0;
 
-/// The pause after the first sample of a cluster with a new size. It then doubles with each sample.
+/// The cluster time between the first two recorded samples, after a start or after the number of
+/// leases has changed much. The pause then doubles with each sample.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Times take space in a size record. With this many renewals between two samples, they add about
-/// 5 % to what a cluster with deltas stores.
+/// The number of renewals that the longest pause between two recorded samples covers at least. The
+/// times of a sample take space in a size record. At this rate, they add about 5 % to what a
+/// cluster with deltas stores.
 const MIN_RENEWALS_PER_SAMPLE: u32 = 24;
 
 /// Where the samples are taken.
@@ -41,7 +46,8 @@ enum SampleSource {
 }
 
 impl SampleSource {
-    /// Each interval of cluster time with this length that has a batch gets a sample.
+    /// The longest pause between two recorded samples. Cluster time is divided into intervals of
+    /// this length, and each interval in which a batch is stored gets a sample.
     fn interval(&self) -> Duration {
         match self {
             Self::Thread(view) => {
@@ -53,16 +59,18 @@ impl SampleSource {
     }
 }
 
-/// Takes the samples of a fast simulation.
+/// Takes the samples of a fast simulation, in the event loop.
 ///
-/// Which records get times must not depend on the machine, because they count as stored bytes. But
-/// to measure for each of them would slow a quiet cluster with deltas by a fifth. So a sample is
-/// repeated while few leases change, until the pause of the thread has passed in real time.
+/// The choice of the size records that get times must not depend on the speed of the machine,
+/// because the times count as stored bytes. But a new measurement for each of those records would
+/// slow a quiet cluster with deltas by a fifth. So while few leases change, the last sample is
+/// reused until `pause_after` has passed in real time.
 #[derive(Default)]
 struct EventLoopSampler {
     recent: RecentMeasurements,
     latest: Option<LatestSample>,
-    /// The number of changed leases, until they are more than a tenth of the batch.
+    /// The number of leases that have changed. When it exceeds a tenth of the batch, it starts
+    /// again at 0, and so does `measurements`.
     changed_leases: u64,
     /// The number of measurements since a tenth of the leases has changed.
     measurements: usize,
@@ -83,7 +91,8 @@ impl EventLoopSampler {
         }
     }
 
-    /// The latest sample, if it can stand for a batch with this number of leases at a real time.
+    /// The latest sample, if it may be reused at the real time `time` for a batch with this number
+    /// of leases.
     fn repeatable(&self, leases: u64, time: Instant) -> Option<&LatestSample> {
         self.latest.as_ref().filter(|latest| {
             self.measurements >= MEASUREMENTS_PER_SAMPLE
@@ -118,12 +127,12 @@ pub(crate) struct SampleRecorder {
 /// The latest sample that was added to a size record.
 #[derive(Clone, Copy)]
 struct RecordedSample {
-    /// Time of that record.
+    /// Cluster time of the size record to which the sample was added.
     time: ClusterTime,
     leases: u64,
     /// The revision of the sampled batch, if the sample is from the thread.
     revision: Option<Revision>,
-    /// The time until the next sample.
+    /// The cluster time after `time` at which the next sample is due.
     pause: Duration,
 }
 
@@ -136,7 +145,9 @@ impl SampleRecorder {
         Self { source, last: None }
     }
 
-    /// The times for the size record of a write, without sizes. Most records get none.
+    /// The times to encode and decode in three formats, to be added to the size record of `write`.
+    /// The sizes in the result are not set. Returns `None` for most writes, because no sample is
+    /// due.
     pub(crate) fn times_for(&mut self, write: &BatchWrite) -> Option<ComparedFormats> {
         let time = write.time.time();
         let leases = write.batch.len() as u64;
@@ -157,7 +168,8 @@ impl SampleRecorder {
             SampleSource::Thread(view) => {
                 let sample = view.format_sample()?;
                 let revision = Some(sample.revision);
-                // Times that were stored twice would count twice in the medians.
+                // Don't store the same sample twice, because it would count twice in the medians of
+                // a report.
                 let is_recorded = self.last.is_some_and(|last| last.revision == revision);
                 if is_recorded || !is_similar(sample.leases, leases) {
                     return None;

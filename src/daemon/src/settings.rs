@@ -1,4 +1,5 @@
-//! [`ProcessSettings`]: the settings that the server uses and shows.
+//! The settings that the HTTP server uses, and shows at `GET /v1/scenario`. The state machine
+//! provides them, and the view holds the current ones.
 
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::settings::ClusterSettings;
@@ -33,8 +34,9 @@ impl ProcessSettings {
         }
     }
 
-    /// These settings with those of a cluster record, and with its nodes and replicas in the
-    /// document.
+    /// Returns a copy of these settings that is updated from the stored cluster: it has the
+    /// catalog's cluster settings, and its `document` also has the catalog's nodes, availability
+    /// zones and number of replicas.
     pub(crate) fn with_catalog(&self, catalog: &Catalog) -> Self {
         let mut settings = self.clone();
         settings.cluster = *catalog.settings();

@@ -1,4 +1,6 @@
-//! [`StateMachine`]: what the event loop runs, a simulated cluster or the process of one driver.
+//! The interface between the event loop and the thing that it runs. There are two implementations
+//! of [`StateMachine`]: `DriverRuntime` for `leasehold driver`, and `SimulatedCluster` in the crate
+//! `sim-runtime` for `leasehold run`. The methods with a default matter to only one of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +30,11 @@ use crate::view::View;
 /// Number of leases by the id of their holder.
 pub type LeasesByHolder = BTreeMap<NodeId, u64>;
 
-/// What the event loop runs. Times are those of the event loop's clock, which is never set.
+/// A real driver or a simulated cluster, as the event loop sees it. Each `LocalTime` here is a time
+/// of the event loop's clock, which does not follow steps of the wall clock.
 pub trait StateMachine: Send {
-    /// Whether the nodes are simulated. Cluster time then belongs to this process.
+    /// Whether the nodes are simulated. No other process then depends on cluster time, so the event
+    /// loop may stop it or speed it up.
     fn is_simulated(&self) -> bool;
 
     /// When all groups were served for the first time. Only a simulation knows the exact time.
@@ -52,25 +56,26 @@ pub trait StateMachine: Send {
             .margin(until_expiration, Duration::ZERO)
     }
 
-    /// The tables and zones.
+    /// The tables, distribution zones, nodes and settings of the cluster.
     fn catalog(&self) -> &Arc<Catalog>;
 
-    /// Time of the start.
+    /// When this state machine was started.
     fn started_at(&self) -> LocalTime;
 
-    /// Time of the last event.
+    /// The time up to which this state machine has run.
     fn now(&self) -> LocalTime;
 
     /// Cluster time at a time of the event loop, rounded down to a millisecond.
     fn cluster_time(&self, at: LocalTime) -> ClusterTime;
 
-    /// Time of the next event.
+    /// When [`step_until`](Self::step_until) has something to do next. `None` if nothing is
+    /// scheduled.
     fn next_at(&self) -> Option<LocalTime>;
 
     /// Moves the time forward without processing events.
     fn advance_to(&mut self, time: LocalTime);
 
-    /// Processes the next event, and maybe others that are due by a time.
+    /// Processes the next event. It may also process further events that are due by `time`.
     fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput>;
 
     /// Takes the reply to a store call that has completed `duration` after the last event. Returns
@@ -82,14 +87,14 @@ pub trait StateMachine: Send {
         reply: StoreReply,
     ) -> LocalTime;
 
-    /// Takes a revision of the store's watch that is visible from a time on.
+    /// Takes a revision from the store's watch, which the drivers and nodes may see from `at` on.
     fn on_watched(&mut self, at: LocalTime, event: &WatchedRevision);
 
-    /// Takes an input from outside the process.
+    /// Takes an input from a node process, such as a new connection or received bytes.
     fn on_command(&mut self, at: LocalTime, command: DriverCommand);
 
-    /// Starts a request. Returns the outputs that result at once. Its answer is among these or the
-    /// later ones.
+    /// Starts an admin request, and returns the outputs that result at once. The answer is a
+    /// [`DaemonOutput::Answer`] with this `id`, among these outputs or those of a later step.
     fn execute(&mut self, at: LocalTime, id: CommandId, request: AdminRequest)
     -> Vec<DaemonOutput>;
 
@@ -146,23 +151,26 @@ pub trait StateMachine: Send {
         Duration::ZERO
     }
 
-    /// Whether an accepted lease ends as planned.
+    /// Whether the end of this accepted lease is intended, as in a handover or after its table was
+    /// dropped. Such a lease is not counted as expired.
     fn is_planned_end(&self, lease: &Lease) -> bool;
 
-    /// Writes the nodes, the drivers, and what is served into the status. `held` has the stored
-    /// leases that are valid. Returns since when a group has been without a server, if one is.
+    /// Fills in the nodes, the drivers and the served partitions of `status`. `held` counts the
+    /// valid stored leases of each holder. Returns since when some group has been unserved, or
+    /// `None` if none is.
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime>;
 
-    /// Shows the addresses and states of node processes, which the server needs to reach them. A
-    /// simulation has none.
+    /// Copies the addresses and states of the node processes into the view, so that this process
+    /// can call their HTTP servers. A simulation has no node processes.
     fn write_peers(&self, _view: &View) {}
 
-    /// Shows the connections between drivers and nodes with their traffic. That is slow with many
-    /// nodes, so it is done only for a request.
+    /// Copies the connections between drivers and nodes into the view, with their traffic. That is
+    /// slow with many nodes, so it is done only when an HTTP request needs them.
     fn write_exchange(&self, view: &View);
 }
 
-/// The state of a driver in the status.
+/// Converts the role of a driver into its state in the status. `None` stands for a driver that is
+/// not running.
 pub const fn driver_state(role: Option<Role>) -> DriverState {
     match role {
         None => DriverState::Down,
@@ -180,16 +188,17 @@ pub struct Recovered<M> {
     /// The revision of the store before its data was read. The watch starts after it, so that no
     /// write of another process is missed.
     pub revision: Revision,
-    /// The stored leases.
+    /// The stored leases, or `None` if no batch is stored yet.
     pub state: Option<StoredState>,
     /// The stored leases as an update from an empty batch.
     pub update: Option<Arc<LeaseUpdate>>,
-    /// Whether the cluster was stored before.
+    /// Whether the store already had the cluster before this start.
     pub resumed: bool,
 }
 
 impl<M> Recovered<M> {
-    /// A cluster or a driver that continues from a start. `update` is that of the stored leases.
+    /// Combines a state machine with the stored data from which it was started. `update` has the
+    /// leases of `started`, as an update from an empty batch.
     pub fn new(machine: M, started: Started, update: Option<Arc<LeaseUpdate>>) -> Self {
         Self {
             machine,

@@ -1,4 +1,6 @@
-//! [`Status`] and its parts: the present state of the daemon, its drivers and its nodes.
+//! The present state of the daemon, its drivers and its nodes, as `GET /v1/status` returns it. The
+//! `ViewUpdater` and the state machine fill it in, and the view holds the latest one. The comments
+//! of the types that derive `JsonSchema` are published in `/openapi.json`.
 
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
@@ -241,19 +243,19 @@ pub struct UnservedPeriod {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// It is running.
+    /// The node is running.
     Up,
-    /// It is running, but its clock differs by more than the maximum skew.
+    /// The node is running, but its clock differs from cluster time by more than the maximum skew.
     WrongClock,
-    /// It is a simulated node that stands still.
+    /// A simulated node that is paused by a fault.
     Paused,
-    /// It is a simulated node that can't talk to its driver. It serves until its leases expire.
+    /// A simulated node that can't reach its driver. It serves until its leases expire.
     CutOff,
-    /// It is running, but the checks of its `--service-health` fail.
+    /// The node is running, but the checks of its `--service-health` fail.
     ServiceDown,
-    /// It does not report to this driver, but may still serve.
+    /// The node does not report to this driver, but may still serve.
     Unknown,
-    /// It is not running, or it does not report and holds no lease.
+    /// The node is not running, or it does not report and holds no lease.
     Down,
 }
 
@@ -354,7 +356,7 @@ pub struct KeptLeases {
 }
 
 impl KeptLeases {
-    /// `None` if there are none.
+    /// Counts these groups and lists the first 100. Returns `None` if `groups` is empty.
     pub fn of(groups: &[GroupId]) -> Option<Self> {
         (!groups.is_empty()).then(|| Self {
             count: groups.len() as u64,

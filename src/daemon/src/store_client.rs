@@ -1,5 +1,12 @@
-//! `StoreClient`: the store calls of the event loop, the watch, and the batches that were written
-//! and watched.
+//! Executes the drivers' requests on the real store, and watches the store for new batches. This is
+//! the step at which a grant or a renewal is encoded and becomes durable.
+//!
+//! The event loop is the only caller. In real time, calls run on threads and their results come
+//! back as [`StoreEvent`]s. At higher speeds they run *in place*, which means on the event loop's
+//! own thread.
+//!
+//! A batch of this process is reported twice: by the reply to its write, which has its size and
+//! timing, and by the watch, which has its leases. `StoreClient` matches the two by revision.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -32,7 +39,7 @@ use crate::sample_recorder::SampleRecorder;
 /// An open store.
 #[derive(Clone)]
 pub struct OpenStore {
-    /// The store.
+    /// The store, behind the interface that all kinds of store share.
     pub store: Arc<dyn Metastorage>,
     /// The store as a [`SledStore`], if it is one.
     pub sled: Option<Arc<SledStore>>,
@@ -62,12 +69,14 @@ impl OpenStore {
     }
 }
 
-/// Maximum number of pending calls with which another heartbeat is sent. A driver sends a heartbeat
-/// every 500 ms, even if the store hangs.
+/// While this many calls are pending, further heartbeats and checks of the store are refused. A
+/// driver sends a heartbeat every 500 ms even if the store hangs, and each call would occupy a
+/// thread.
 const MAX_PENDING_CALLS: usize = 32;
 
-/// Maximum number of pending optional calls with which another deletion is sent. A driver sends new
-/// ones every minute, even if the store is slower.
+/// While this many calls that renewals don't depend on are pending, further requests to delete or
+/// merge old data are refused. A driver sends such requests every minute, even if the store takes
+/// longer for them.
 const MAX_PENDING_DELETIONS: usize = 3;
 
 /// How long the watch waits before it checks whether the process ends.
@@ -76,8 +85,9 @@ const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a revision after which the watch checks whether the store was restored.
 const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
 
-/// Maximum number of revisions from before the start whose bytes are counted. The watch delivers no
-/// leases until it has passed them.
+/// Maximum number of revisions from before the start of this process that the watch reads, only to
+/// count their bytes for the next size record. It is limited because the watch delivers no leases
+/// until it has passed them.
 const MAX_EARLIER_REVISIONS: u64 = 10_000;
 
 /// Delays between attempts to read the leases again after the watch has missed revisions.
@@ -95,14 +105,17 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// methods return their results.
 pub(crate) struct StoreClient {
     store: OpenStore,
-    /// The watch, if it is read in place.
+    /// The watch of the store, while the event loop reads it itself. `None` once it has moved to a
+    /// thread.
     watcher: Option<LeaseWatcher>,
     threads: Option<Threads>,
     history_pins: HistoryPins,
     samples: SampleRecorder,
-    /// The calls that write a batch use it, so that the event loop does not wait for a sample.
+    /// Estimates the size of each batch in other formats, for its size record. That can take long,
+    /// so it is shared with the calls that write a batch and runs on their threads.
     size_estimator: Arc<Mutex<SizeEstimator>>,
-    /// Whether this process has stored a renewal.
+    /// Whether this process has stored a renewal. Until then, its size records are marked as part
+    /// of the start-up.
     has_renewed: bool,
     /// The stored bytes that no size record includes yet. The watch counts them.
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
@@ -134,14 +147,15 @@ pub enum StoreEvent {
 /// The result of a driver's request.
 #[derive(Debug)]
 pub struct CompletedCall {
-    /// The request.
+    /// The id of the request that has completed.
     pub call: CallId,
-    /// The reply.
+    /// The reply to pass to the driver.
     pub reply: StoreReply,
-    /// The batch, if the request was to write one.
+    /// The size and timing of the write, if the request was to write a batch.
     pub write: Option<WriteStats>,
-    /// Whether renewals continue without the request. Its result says nothing about whether the
-    /// store accepts writes. For example, the outages of a replaced driver are refused for good.
+    /// Whether the request is one that renewals don't depend on, such as a history compaction. The
+    /// result of such a request says nothing about whether the store accepts writes. For example,
+    /// the store always refuses the outages of a replaced driver.
     pub is_optional: bool,
     /// How long the store took.
     pub store_time: Duration,
@@ -158,7 +172,8 @@ impl CompletedCall {
         })
     }
 
-    /// Whether the store refused the request for a reason that may pass.
+    /// Whether the store was unavailable for a request that renewals depend on. A later attempt may
+    /// succeed.
     pub(crate) fn is_refused(&self) -> bool {
         !self.is_optional && matches!(self.reply, StoreReply::Unavailable(_))
     }
@@ -182,7 +197,7 @@ pub struct WriteStats {
     pub(crate) stored_at: Option<ReplyTime>,
 }
 
-/// When a reply of the store has arrived.
+/// The time at which a reply of the store arrived, in real time and in cluster time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyTime {
     pub real: Instant,
@@ -196,7 +211,6 @@ impl WriteStats {
         self.has_simulated_delay = !delay.is_zero();
     }
 
-    /// Whether the batch was stored.
     pub(crate) fn is_stored(&self) -> bool {
         self.row.revision > 0
     }
@@ -205,9 +219,8 @@ impl WriteStats {
 /// A batch from the watch.
 #[derive(Debug)]
 pub(crate) struct ReceivedBatch {
-    /// The batch.
     pub update: Arc<LeaseUpdate>,
-    /// The previous batch.
+    /// The batch that the watch delivered before this one, or that was stored at the start.
     pub previous: Option<Arc<LeaseUpdate>>,
     /// When the watch delivered it.
     pub time: ClusterTime,
@@ -223,8 +236,9 @@ struct PendingCall {
 }
 
 impl StoreClient {
-    /// A client that runs all calls in place, and watches the store after `revision`, at which it
-    /// had these `leases`. Compaction stops at the oldest of the `history_pins`.
+    /// Creates a client that runs all calls on the caller's thread, until `start_threads` is
+    /// called. It watches the store after `revision`, at which the store had these `leases`.
+    /// History compaction stops at the oldest of the `history_pins`.
     pub(crate) fn new(
         store: OpenStore,
         revision: Revision,
@@ -287,8 +301,9 @@ impl StoreClient {
         self.pending_calls.iter().any(|call| call.is_batch_write)
     }
 
-    /// Carries out a driver's request. A repeated request is ignored while the first one is
-    /// pending.
+    /// Carries out a driver's request, and returns its result if that is known at once. Returns
+    /// `None` if the call runs on a thread, or if it repeats a request that is still pending and is
+    /// therefore ignored.
     pub(crate) fn request(&mut self, mut call: StoreCall) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
         let is_optional = is_optional(&call.request);
@@ -298,7 +313,8 @@ impl StoreClient {
         if let Some(reason) = self.refusal(&call.request) {
             return Some(CompletedCall::unavailable(&call, reason));
         }
-        // The driver's next cleanup deletes the history that a reader still needs now.
+        // Don't compact revisions that a reader, such as a backup, has pinned. A later compaction
+        // request of the driver deletes them.
         if let StoreRequest::Compact(revision) = &mut call.request
             && let Some(pinned) = self.history_pins.oldest()
         {
@@ -312,7 +328,7 @@ impl StoreClient {
             });
         }
         let additions = match &call.request {
-            StoreRequest::Write(write) => Some(RowAdditions {
+            StoreRequest::Write(write) => Some(SizeRecordAdditions {
                 size_estimator: Arc::clone(&self.size_estimator),
                 times: self.samples.times_for(write),
                 unrecorded_bytes: lock(&self.unrecorded).for_write(write),
@@ -325,7 +341,8 @@ impl StoreClient {
         })
     }
 
-    /// Why a request is not sent to the store. The driver repeats it later.
+    /// The reason to refuse a request without sending it to the store, if too many calls are
+    /// pending. The driver repeats the request later.
     fn refusal(&self, request: &StoreRequest) -> Option<&'static str> {
         let pending = self.pending_calls.iter();
         let optional = pending.filter(|call| call.is_optional).count();
@@ -358,16 +375,16 @@ impl StoreClient {
         failure.map_or(Ok(()), |error| Err(DaemonError::StoreFailed(error)))
     }
 
-    /// Whether the watch is read in place, and the leases could not be read again after it has
-    /// missed revisions.
+    /// Whether the watch has missed revisions, and reading the leases again has not succeeded yet.
+    /// Always false if the watch has its own thread, which retries by itself.
     pub(crate) fn is_watch_behind(&self) -> bool {
         self.watcher
             .as_ref()
             .is_some_and(|watcher| watcher.is_behind)
     }
 
-    /// The next revision from the watch and how long it took to decode, if the watch is read in
-    /// place.
+    /// The next revision from the watch, and how long it took to decode. `None` if there is no new
+    /// revision, or if the watch has its own thread.
     pub(crate) fn next_watched(
         &mut self,
     ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
@@ -401,7 +418,8 @@ impl StoreClient {
                 }
             }
         }
-        // The other batches were written by other processes, or the reply to their write was lost.
+        // Any batch from the watch that is still unmatched was written by another process, or the
+        // reply to its write was lost. Its size must be read from its stored size record.
         let others = self.unmatched_batches.values();
         let others: Vec<_> = others.map(|batch| batch.update.clone()).collect();
         stored.extend(
@@ -424,14 +442,16 @@ impl StoreClient {
             previous: self.latest_batch.replace(update.clone()),
             time,
         };
-        // The watch delivers revisions in order: it has skipped earlier writes that are still here.
+        // The watch delivers revisions in order. If an earlier write is still unmatched, the watch
+        // has skipped it and will never deliver it, so forget it.
         self.unmatched_writes
             .retain(|revision, _| *revision >= update.revision);
         if let Some(write) = self.unmatched_writes.remove(&update.revision) {
             return Some((write, batch));
         }
         self.unmatched_batches.insert(update.revision, batch);
-        // The batch may be that of the pending write.
+        // If a write is pending, this may be its batch, so wait for the reply. Otherwise no reply
+        // will come, and the size must be read from the store.
         if self.has_pending_write() {
             None
         } else {
@@ -471,8 +491,8 @@ impl StoreClient {
         Some((write, batch))
     }
 
-    /// Runs a call in place and returns its result, or runs it on a thread, which posts the result
-    /// as an event.
+    /// Runs a call on this thread and returns its result. If the client has threads, it runs the
+    /// call there instead and returns `None`, and the result arrives later as an event.
     fn run<T>(
         &self,
         to_event: impl FnOnce(T) -> StoreEvent + Send + 'static,
@@ -501,20 +521,22 @@ fn is_optional(request: &StoreRequest) -> bool {
     ) || matches!(request, StoreRequest::SwapRecord(swap) if swap.creates_tables())
 }
 
-/// What this process adds to the size record of a batch.
-struct RowAdditions {
+/// The parts of a batch's size record that the driver does not know, and that this process adds
+/// before the write.
+struct SizeRecordAdditions {
     size_estimator: Arc<Mutex<SizeEstimator>>,
     times: Option<ComparedFormats>,
     unrecorded_bytes: u64,
     is_startup: bool,
 }
 
-impl RowAdditions {
+impl SizeRecordAdditions {
     /// Completes the size record of a write. After many changes, this encodes the whole batch in
     /// two formats.
     fn add_to(&self, row: &mut SizeRecord, write: &BatchWrite) {
         let mut estimator = lock(&self.size_estimator);
-        // Another driver may have stored the batches before the first one of an epoch.
+        // This is the first batch of an epoch. Another driver may have stored batches that the
+        // estimator has not seen, so it must start afresh.
         if write.previous_time.is_none() {
             estimator.reset();
         }
@@ -535,7 +557,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn execute_call(
     store: &dyn Metastorage,
     call: StoreCall,
-    additions: Option<RowAdditions>,
+    additions: Option<SizeRecordAdditions>,
 ) -> Box<CompletedCall> {
     let id = call.call_id();
     let is_optional = is_optional(&call.request);
@@ -583,7 +605,7 @@ type EventHandler = dyn Fn(StoreEvent) + Send + Sync;
 struct Threads {
     runtime: Option<Runtime>,
     post: Arc<EventHandler>,
-    /// Ends the watch.
+    /// Set to true to make the thread of the watch end.
     is_stopping: Arc<AtomicBool>,
 }
 
@@ -634,8 +656,8 @@ impl Drop for Threads {
     }
 }
 
-/// Watches all keys, counts their bytes and decodes the leases. Reads the leases again after the
-/// watch has missed revisions.
+/// Watches all keys of the store, counts the written bytes for the size records, and decodes the
+/// leases. If the watch misses revisions, the watcher reads all leases from the store again.
 struct LeaseWatcher {
     watch: Box<dyn Watch>,
     decoder: WatchDecoder,
@@ -650,9 +672,12 @@ struct LeaseWatcher {
 }
 
 impl LeaseWatcher {
-    /// Delivers the revisions after `revision`, at which the store had this `state`. The watch
-    /// begins earlier, after the last batch or at the creation of the cluster, because no size
-    /// record has the bytes of the writes since then. May block.
+    /// Creates a watcher that delivers the revisions after `revision`, at which the store had this
+    /// `state`. May block.
+    ///
+    /// The underlying watch begins earlier: after the last batch, or at the creation of the
+    /// cluster. No size record includes the bytes that were written since then, so they must be
+    /// counted for the next one.
     fn new(
         store: &dyn Metastorage,
         revision: Revision,
@@ -699,7 +724,9 @@ impl LeaseWatcher {
                     post(StoreEvent::Watched(Box::new(event), decode_time));
                 }
                 None if self.is_behind => thread::sleep(backoff.next_delay()),
-                // After a restore, the watch waits for a revision that is far ahead.
+                // A restore can take the store back to an earlier revision. The watch then waits
+                // silently for a revision that is far ahead. So after some silence, check the
+                // store's revision.
                 None if now() >= check_at => {
                     self.is_behind = store
                         .revision()
@@ -762,7 +789,8 @@ impl LeaseWatcher {
         loop {
             let event = match (self.watch.next(timeout), self.start_revision) {
                 (Ok(Some(event)), _) => event,
-                // No lease depends on the history from before the start.
+                // The watch failed among the revisions from before the start of this process. Those
+                // are read only to count their bytes, so skip them instead of failing.
                 (Err(_), Some(start)) => {
                     self.start_revision = None;
                     self.watch = store.watch(b"", start + 1)?;

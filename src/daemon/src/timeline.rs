@@ -1,4 +1,6 @@
-//! [`Timeline`]: the events and the leases by holder of the last hour.
+//! The recent history that `GET /v1/timeline` returns for the dashboard: the events of the last
+//! hour, and how many leases each node has served over time. It is kept only in memory, in the
+//! view.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,8 +23,8 @@ const MAX_TIMELINE_EVENTS: usize = 1_000;
 /// Minimum time between two [`HolderCounts`], in cluster time, except at the end of an outage.
 const HOLDER_COUNTS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138
-/// nodes.
+/// Maximum number of lease counts (one for each node) in all [`HolderCounts`] together. Up to 138
+/// nodes, that is enough for an entry in every second of the hour.
 const MAX_HOLDER_VALUES: usize = 500_000;
 
 /// The events and the leases by holder of the last hour of cluster time.
@@ -30,9 +32,10 @@ const MAX_HOLDER_VALUES: usize = 500_000;
 pub(crate) struct Timeline {
     /// Cluster time at which each event was published, and the event. Oldest first.
     events: VecDeque<(ClusterTime, Arc<LiveEvent>)>,
-    /// Oldest first. The first entry can be older than an hour: it holds until the second one.
+    /// The leases of each node over time, oldest first. The first entry can be older than an hour,
+    /// because its counts apply until the time of the second entry.
     holders: VecDeque<HolderCounts>,
-    /// The nodes that the entries of `holders` count.
+    /// The names of the nodes, in the order of the counts in each entry of `holders`.
     nodes: Vec<NodeName>,
 }
 
@@ -67,7 +70,8 @@ impl Timeline {
     }
 
     pub(crate) fn add_event(&mut self, time: ClusterTime, event: Arc<LiveEvent>) {
-        // While the store refuses writes, each attempt fails for the same reason.
+        // While the store refuses writes, each attempt fails for the same reason. Keep only the
+        // first such event, so that the repetitions don't push out all others.
         let last = self.events.back().and_then(|(_, last)| last.write_error());
         if last.is_some() && last == event.write_error() {
             return;
@@ -85,7 +89,8 @@ impl Timeline {
         }
         let names = status.nodes.iter().map(|node| &node.name);
         if !names.clone().eq(&self.nodes) {
-            // A node has joined, at any place in the list.
+            // The list of nodes has changed, and a new node can be anywhere in it. Rearrange the
+            // counts of all earlier entries to match, with 0 for a new node.
             let earlier = std::mem::replace(&mut self.nodes, names.clone().cloned().collect());
             let indexes: Vec<_> = names
                 .map(|name| earlier.iter().position(|other| other == name))
@@ -97,7 +102,8 @@ impl Timeline {
                 counts.leases = leases.collect();
             }
         }
-        // The time goes back if this driver's clock was fast and has been corrected.
+        // Cluster time goes back if this driver's clock was fast and has been corrected. Drop the
+        // entries that are then in the future.
         while self
             .holders
             .back()
@@ -126,7 +132,8 @@ impl Timeline {
         let is_new = self.holders.back().is_none_or(|last| {
             let is_equal = last.groups == counts.groups && last.leases == counts.leases;
             let is_due = counts.time >= last.time + HOLDER_COUNTS_INTERVAL;
-            // A short outage would otherwise seem to last for a whole interval.
+            // The end of an outage is recorded at once. Otherwise a short outage would seem to last
+            // for the whole `HOLDER_COUNTS_INTERVAL`.
             let is_recovered = !last.is_all_served() && counts.is_all_served();
             !is_equal && (is_due || is_recovered)
         });

@@ -1,4 +1,9 @@
-//! The read view: everything that the server and the live line show of the daemon.
+//! The *view*: a shared copy of everything that the daemon shows, such as the status, the newest
+//! leases and the metrics.
+//!
+//! The event loop writes it, mostly through the `ViewUpdater`. The HTTP server and the progress
+//! line in the terminal read it from other threads, so they never need the driver itself and can't
+//! delay a renewal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,7 +36,8 @@ use crate::timeline::Timeline;
 /// Time by which an event loop must be late to count as standing still.
 pub(crate) const MAX_STALL: Duration = Duration::from_secs(3);
 
-/// The error of an event loop whose turn was due at this [`uptime`], if it stands still.
+/// An error message if an event loop that should have run at the [`uptime`] `due_at` is more than
+/// [`MAX_STALL`] late. Otherwise `None`.
 pub(crate) fn stall_error(due_at: LocalTime) -> Option<String> {
     let late = uptime() - due_at;
     (late > MAX_STALL).then(|| format!("the event loop has stood still for {} s", late.as_secs()))
@@ -63,7 +69,8 @@ pub struct View {
     loads: RwLock<LoadWindows>,
     safe_time: watch::Sender<Option<HybridTimestamp>>,
     events: broadcast::Sender<Arc<LiveEvent>>,
-    /// Events that wait for the next sync of a store that defers it.
+    /// Events that are held back until the store is synced, so that subscribers see nothing that a
+    /// crash could undo. Used only if the store defers its syncs.
     unsynced_events: Mutex<Vec<Arc<LiveEvent>>>,
     metrics: Metrics,
     history_pins: HistoryPins,
@@ -96,7 +103,7 @@ impl ChangeRevisions {
 }
 
 impl View {
-    /// A view of a store that has only a status yet.
+    /// Creates a view with this status, and without leases, tables or events yet.
     pub fn new(store: Arc<dyn Metastorage>, status: Status) -> Self {
         Self {
             status: RwLock::new(status),
@@ -120,7 +127,8 @@ impl View {
         }
     }
 
-    /// The status of the daemon.
+    /// A copy of the status. If the event loop stands still, the stored figures are out of date, so
+    /// the copy has an error and counts all partitions as unknown.
     pub fn status(&self) -> Status {
         let mut status = self.status.read().clone();
         if let Some(stall) = self.stall() {
@@ -131,7 +139,7 @@ impl View {
         status
     }
 
-    /// The error of the event loop, if it stands still.
+    /// An error message if the event loop has not run for too long.
     pub(crate) fn stall(&self) -> Option<String> {
         let due_at = self.turn_due_at.load(Ordering::Relaxed);
         stall_error(LocalTime::from_micros(due_at))
@@ -144,7 +152,7 @@ impl View {
         self.turn_due_at.store(due_at.micros(), Ordering::Relaxed);
     }
 
-    /// Changes the status.
+    /// Changes the status under its lock. Readers wait until `change` returns.
     pub fn update_status(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.status.write());
     }
@@ -184,12 +192,12 @@ impl View {
         });
     }
 
-    /// The safe time, and its changes.
+    /// Subscribes to the safe time, which is the time up to which everything that was stored is in
+    /// the view. It is `None` before the first batch or heartbeat.
     pub(crate) fn safe_time(&self) -> watch::Receiver<Option<HybridTimestamp>> {
         self.safe_time.subscribe()
     }
 
-    /// The tables and zones.
     pub(crate) fn tables(&self) -> Tables {
         self.tables.read().clone()
     }
@@ -199,17 +207,15 @@ impl View {
         self.tables.read().contains(group)
     }
 
-    /// Sets the tables and zones.
     pub(crate) fn set_tables(&self, tables: &Tables) {
         *self.tables.write() = tables.clone();
     }
 
-    /// The present settings.
     pub(crate) fn settings(&self) -> Arc<ProcessSettings> {
         self.settings.read().clone()
     }
 
-    /// Replaces the settings.
+    /// Replaces the settings that the server uses and shows.
     pub fn set_settings(&self, settings: Arc<ProcessSettings>) {
         *self.settings.write() = settings;
     }
@@ -221,7 +227,7 @@ impl View {
         renewals.iter().skip(skipped).copied().collect()
     }
 
-    /// Adds a stored renewal.
+    /// Adds a stored renewal, and drops the oldest one if `MAX_RENEWALS` are kept already.
     pub(crate) fn add_renewal(&self, renewal: Renewal) {
         let mut renewals = self.renewals.write();
         if renewals.len() == MAX_RENEWALS {
@@ -235,9 +241,9 @@ impl View {
         SizeSummary::from(&*self.sizes.read())
     }
 
-    /// The latest sample of the formats, with the median times of all samples that were stored
-    /// since this process started. A report on the stored sizes calculates its times in the
-    /// same way.
+    /// The latest measurement of the leases in three formats. Its times are replaced by the medians
+    /// of all times that this process has stored in size records, which is how a report on the
+    /// stored sizes calculates them.
     pub fn format_summary(&self) -> Option<FormatSample> {
         let mut sample = self.format_sample()?;
         let [naive, ..] = &sample.formats;
@@ -256,12 +262,11 @@ impl View {
         self.sizes.write().append(&row.into());
     }
 
-    /// The latest sample of the formats.
+    /// The latest sizes and times of the leases in three formats, from the `FormatSampler`.
     pub(crate) fn format_sample(&self) -> Option<FormatSample> {
         self.status.read().format_sample.clone()
     }
 
-    /// Shows a sample of the formats in the status.
     pub(crate) fn set_format_sample(&self, sample: FormatSample) {
         self.update_status(|status| status.format_sample = Some(sample));
     }
@@ -284,14 +289,14 @@ impl View {
         self.open_outages.read().clone()
     }
 
-    /// Sets the outages that have not ended.
+    /// Replaces the open outages, and their number in the status.
     pub(crate) fn set_open_outages(&self, outages: Vec<Arc<OutageRecord>>) {
         self.update_status(|status| status.open_outages = outages.len() as u64);
         *self.open_outages.write() = outages;
     }
 
-    /// The exchange with nodes. Its traffic, and the peers of a simulation, are those of the last
-    /// request for them.
+    /// The connected nodes and the traffic with them. The traffic counts, and in a simulation also
+    /// the nodes, are updated only on request, so call `App::refresh_exchange` first.
     pub(crate) fn exchange(&self) -> Arc<Exchange> {
         self.exchange.read().clone()
     }
@@ -323,12 +328,12 @@ impl View {
         Arc::clone(loads.before_idle.as_ref().unwrap_or(&loads.latest))
     }
 
-    /// Sets the load of a node.
+    /// Replaces the latest load of the node that `load` comes from.
     pub fn set_load(&self, load: NodeLoad) {
         self.loads.write().insert(load);
     }
 
-    /// Sets why there is no newer load of a node.
+    /// Marks the latest load of a node with the reason why a newer one could not be fetched.
     pub(crate) fn set_load_error(&self, node: &NodeName, error: &str) {
         let mut loads = self.loads.write();
         if let Some(load) = Arc::make_mut(&mut loads.latest).get_mut(node) {
@@ -378,12 +383,12 @@ impl View {
         Ok(())
     }
 
-    /// The metrics.
+    /// The counters and histograms for `/metrics`.
     pub const fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// The pins of readers of the store's history.
+    /// The revisions that readers, such as a backup, protect from history compaction.
     pub const fn history_pins(&self) -> &HistoryPins {
         &self.history_pins
     }
@@ -397,7 +402,7 @@ impl View {
 /// The exchange of packets between the placement driver and nodes; empty if no node uses it.
 #[derive(Debug, Default)]
 pub(crate) struct Exchange {
-    /// The nodes, by name.
+    /// The nodes that have connected, sorted by name.
     pub peers: Vec<Peer>,
     /// Traffic since this process started.
     pub counts: Arc<TrafficCounts>,

@@ -1,4 +1,8 @@
-//! `ViewUpdater`: keeps the read view, the metrics and the log up to date.
+//! Turns what happens in the event loop into the view, the metrics and the log.
+//!
+//! The event loop calls an `on_…` method of `ViewUpdater` for each event, store reply and watched
+//! batch, and calls `refresh` periodically to recompute the status. To *show* something here means
+//! to put it into the view. Nothing in this file affects a lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +36,7 @@ use crate::event_log::log_event;
 use crate::live_event::{BatchStats, LeaseInfo, LiveEvent, Renewal};
 use crate::metrics::{Metrics, observe};
 use crate::node_loads::NodeLoad;
-use crate::outage_log::OutageLog;
+use crate::outage_reporter::OutageReporter;
 use crate::settings::ProcessSettings;
 use crate::state_machine::{LeasesByHolder, StateMachine};
 use crate::status::{FirstAllServed, NodeState, Status};
@@ -46,8 +50,9 @@ const STATUS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Real time between two log lines about progress while leases are missing.
 const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Real time between two syncs of a store that defers them, if nothing is shown in between. Each
-/// sync writes history that is compacted soon after.
+/// At full speed, sled defers its syncs. This is the real time between two syncs if no output needs
+/// one earlier. More frequent syncs would only write history to the disk that is compacted soon
+/// after.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Requests for the traffic of the exchange share one result for this time, so that many of them
@@ -63,23 +68,24 @@ const LAG_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Lease intervals after which a cluster that has not served any group yet counts as degraded.
 const MAX_START_INTERVALS: u32 = 3;
 
-/// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what
-/// is stored.
+/// Keeps the view, the metrics and the log up to date. The work for a batch is proportional to its
+/// changed leases, not to all leases.
 pub(crate) struct ViewUpdater {
     view: Arc<View>,
     speed: Speed,
     started_at: Instant,
     /// Why the store has refused a write, until any process has written again.
     store_error: Option<String>,
-    /// When the first request after the last answer of the store was sent.
+    /// When the first request since the store's last answer was sent, or `None` if there was none.
+    /// It shows for how long the store has been silent.
     unanswered_since: Option<Instant>,
     /// Accepted leases in the latest batch, including expired ones.
     accepted: LeasesByHolder,
     /// Whether all groups have been served at some time.
     has_served_all: bool,
-    /// The outages.
-    pub outages: OutageLog,
-    /// Groups whose offered holder has named another node.
+    pub outages: OutageReporter,
+    /// Groups whose offer was declined by a node that named another node instead. The metrics
+    /// count these offers as `redirected`, not as `cancelled`.
     redirected: GroupSet,
     /// Latest id and number of starts of each node.
     starts: BTreeMap<NodeName, (NodeId, u64)>,
@@ -90,9 +96,10 @@ pub(crate) struct ViewUpdater {
     exchange_shown_at: Option<Instant>,
     /// The event loop's time of the latest log line about the status.
     status_logged_at: LocalTime,
-    /// Real time of that line; `None` before the first one.
+    /// Real time of the latest log line about the status, or `None` before the first one.
     status_logged_at_real: Option<Instant>,
-    /// The latest check of progress; `None` if no lease is missing.
+    /// The number of accepted leases when `log_grant_progress` last looked. `None` if no lease was
+    /// missing then.
     grant_progress: Option<GrantProgress>,
 }
 
@@ -127,7 +134,7 @@ impl ViewUpdater {
             unanswered_since: None,
             accepted: LeasesByHolder::new(),
             has_served_all: false,
-            outages: OutageLog::new(view.clone(), cluster.is_simulated())?,
+            outages: OutageReporter::new(view.clone(), cluster.is_simulated())?,
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
             commits: CommitHistograms::new(),
@@ -179,7 +186,8 @@ impl ViewUpdater {
         });
     }
 
-    /// The event loop waits for at most this time.
+    /// Notes that the event loop is about to sleep for at most `timeout`. If it stays away much
+    /// longer, the status reports that it stands still.
     pub(crate) fn on_wait(&self, timeout: Duration) {
         self.view.expect_turn_within(timeout);
     }
@@ -189,8 +197,8 @@ impl ViewUpdater {
         observe(&self.view.metrics().lag, lag);
     }
 
-    /// Records a request to the store. Only those count that a driver repeats until it has an
-    /// answer.
+    /// Starts the timer for `silence_error`, unless it is running. Only requests that a driver
+    /// repeats until it has an answer start it.
     pub(crate) fn on_call(&mut self, request: &StoreRequest) {
         if matches!(
             request,
@@ -200,8 +208,9 @@ impl ViewUpdater {
         }
     }
 
-    /// The error of a driver that gets no answers. A store that hangs refuses nothing, and a
-    /// standby may not write.
+    /// An error message if the store has not answered a real driver for too long. `store_error`
+    /// does not cover this, because a store that hangs refuses nothing, and a standby may not write
+    /// at all.
     fn silence_error(&self, cluster: &dyn StateMachine) -> Option<String> {
         let silence = self
             .unanswered_since
@@ -225,7 +234,8 @@ impl ViewUpdater {
         }
         match &completed.reply {
             StoreReply::Unknown(_) => {}
-            // Reads and deletions succeed on a full disk.
+            // These replies don't show whether the store accepts writes. For example, reads and
+            // deletions succeed even on a full disk.
             StoreReply::Read(_)
             | StoreReply::Record(_)
             | StoreReply::Outages(_)
@@ -269,7 +279,8 @@ impl ViewUpdater {
 
     /// Shows and logs an event of the cluster.
     pub(crate) fn on_event(&mut self, cluster: &mut dyn StateMachine, event: &DaemonEvent) {
-        // Its line has the revision of the epoch.
+        // The log line for an active driver names its epoch, which is a revision of the store. Sync
+        // the store first, so that the log names no revision that a crash could undo.
         let shows_stored = matches!(
             event,
             DaemonEvent::Driver {
@@ -330,8 +341,8 @@ impl ViewUpdater {
                 for interruption in interruptions {
                     observe(&self.view.metrics().outages, *interruption);
                 }
-                // In a fast simulation, the next refresh of the status can be minutes of cluster
-                // time away.
+                // Update the status as soon as all partitions are served for the first time. In a
+                // fast simulation, the next periodic refresh can be minutes of cluster time away.
                 if !self.has_served_all && cluster.first_all_served_at().is_some() {
                     self.update_status(cluster);
                     self.view.update_timeline();
@@ -420,10 +431,12 @@ impl ViewUpdater {
                 status.decode_us = decode_time.micros();
             });
         }
-        // After the leases: readers wait for the safe time.
+        // Advance the safe time only after the leases are in the view, because readers that wait
+        // for the safe time then read the leases.
         if let Some(time) = event.heartbeat {
             self.view.advance_safe_time(time);
-            // A standby whose takeover was refused has no further write of its own.
+            // A stored heartbeat shows that the store accepts writes again. A standby whose
+            // takeover failed writes nothing more, so it would otherwise keep its error forever.
             self.set_store_error(None);
         }
     }
@@ -440,7 +453,8 @@ impl ViewUpdater {
         }
     }
 
-    /// Counts how leases have ended, and who holds how many.
+    /// Updates the number of accepted leases of each holder from the changes of a batch, and counts
+    /// the expired leases and the results of offers in the metrics.
     fn count_changes(&mut self, cluster: &dyn StateMachine, update: &LeaseUpdate) {
         let metrics = self.view.metrics();
         let mut negotiations = BTreeMap::<_, u64>::new();
@@ -633,8 +647,8 @@ impl ViewUpdater {
         }
     }
 
-    /// Returns whether all that the view shows is durable. If not, the next write ends the event
-    /// loop.
+    /// Syncs the store, so that all that the view shows is durable. Returns false if the store has
+    /// failed, in which case the next write ends the event loop.
     pub(crate) fn sync_store(&mut self) -> bool {
         let is_synced = self.view.sync_store().is_ok();
         self.synced_at = now();
@@ -720,7 +734,8 @@ impl ViewUpdater {
         status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
     }
 
-    /// Why no group is served. `None` if some are, or while a simulation grants its first leases.
+    /// The error for the status if no group is served. `None` if some groups are served, or while a
+    /// simulation grants its first leases.
     fn serving_error(
         &self,
         status: &Status,
@@ -828,8 +843,9 @@ fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &Lea
     metrics.granted.inc_by(granted as u64);
 }
 
-/// The accepted leases that have not expired at `time`; `None` if none has. Expired leases
-/// stay in the batch while nothing can be stored.
+/// Counts the accepted leases of each holder that are still valid at `time`. Returns `None` if no
+/// lease of the batch has expired, so that the caller can use its running counts. A batch has
+/// expired leases while nothing new can be stored.
 fn held_at(batch: &LeaseBatch, time: ClusterTime) -> Option<LeasesByHolder> {
     batch
         .expirations()
@@ -881,7 +897,7 @@ mod tests {
     #[test]
     fn start_fails_if_the_store_fails_to_read_the_outages() {
         let (mut driver, ..) = new_driver();
-        // Reading the outages takes two operations.
+        // Reading the outages takes two operations in one transaction, so this store refuses it.
         let store = MemoryStore::with_limits(Limits {
             max_operations: 1,
             ..Limits::default()

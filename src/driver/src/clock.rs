@@ -1,14 +1,18 @@
-//! Whether a driver's own clock is right, as its nodes measure it.
+//! Judges whether a driver's own clock is right, and corrects it if that is possible. Leases start
+//! and expire on the clock of the active driver, so this check comes before a driver may grant or
+//! renew any.
 //!
-//! A node compares each driver's clock with the one on which its leases expire. Without valid
-//! leases it compares it with its own machine's clock. A driver's clock is **wrong** if more than
-//! half of its nodes find a difference above the maximum skew. Such a driver does not become
-//! active, so it stores no wrong time.
+//! The nodes do the measuring, and report the result in their heartbeats. A node compares each
+//! driver's clock with the clock on which its leases expire. If it has no valid leases, it compares
+//! the driver's clock with that of its own machine. A driver's clock is **wrong** if more than half
+//! of its nodes find a difference above the maximum skew. Such a driver does not become active, so
+//! it stores no wrong time.
 //!
 //! Cluster time never goes back, because fencing tokens must grow. It can therefore be ahead of all
 //! machines, for example after `leasehold run --speed max`. It is behind them if their clocks were
-//! set forwards under an active driver. In both cases a driver whose machine agrees with those of
-//! the nodes adds the difference.
+//! set forwards under an active driver. In both cases, a driver whose machine agrees with the
+//! machines of the nodes adds the difference to its clock. That difference is called the
+//! **correction**.
 
 use std::time::Duration;
 
@@ -16,43 +20,58 @@ use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::time::{ClusterTime, SignedDuration};
 
-/// Maximum difference between cluster time and a machine's clock.
-const MAX_ADDED: SignedDuration = SignedDuration::from_millis((MAX_PHYSICAL / 2).cast_signed());
+/// The largest offset, in either direction, that a driver adds to its wall clock to get cluster
+/// time. It is half of the range of a timestamp.
+const MAX_CORRECTION: SignedDuration =
+    SignedDuration::from_millis((MAX_PHYSICAL / 2).cast_signed());
 
-/// The result of the comparison.
+/// Whether a driver's clock agrees with cluster time, according to the measurements of its nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClockState {
-    /// No node has measured the clock since it was last set.
+    /// No node has measured the driver's clock since the driver has started, or since that clock
+    /// was last set or corrected.
     #[default]
     Unknown,
-    /// It differs by at most the maximum skew.
+    /// At least half of the nodes find that the clock differs from cluster time by at most the
+    /// maximum skew.
     Right,
-    /// It is ahead by at least this much; behind if the difference is negative.
+    /// The clock is ahead of cluster time by at least this much, or behind if the value is
+    /// negative. The driver must not become active.
     Wrong(SignedDuration),
 }
 
-/// A driver's clock: that of its machine, plus the time by which cluster time is ahead of it.
+/// The correction that turns the wall clock of a driver into cluster time, and what the driver
+/// knows about the accuracy of the result.
 #[derive(Debug, Default)]
 pub(crate) struct DriverClock {
-    /// Negative if cluster time is behind.
-    pub added: SignedDuration,
+    /// The driver adds this time to its wall clock to get cluster time. It is negative if cluster
+    /// time is behind the wall clock.
+    pub correction: SignedDuration,
     pub state: ClockState,
-    /// The latest time that is known to have been stored, from the store or from a node's report.
+    /// The latest timestamp that any driver is known to have written to the store. This driver has
+    /// read it there, or a node has reported it.
     stored: ClusterTime,
-    /// The least by which the machine's clock has been ahead of the driver's since its last jump.
+    /// The smallest value of "the machine's clock minus the driver's wall clock" since the last
+    /// jump of the machine's clock. [`Self::detect_jump`] reports the next jump when that
+    /// difference has grown too far above this value.
     machine_ahead: SignedDuration,
 }
 
 impl DriverClock {
-    /// Records a time that is known to have been stored.
+    /// Records a timestamp that some driver has written to the store. A clock that is behind it by
+    /// more than the maximum skew counts as wrong.
     pub(crate) fn record_stored(&mut self, timestamp: Option<HybridTimestamp>) {
         if let Some(timestamp) = timestamp {
             self.stored = self.stored.max(timestamp.time());
         }
     }
 
-    /// Takes the time by which the machine's clock is ahead of the driver's. Returns its growth
-    /// once that is above the maximum skew, so several short freezes add up.
+    /// Returns by how much the machine's clock has jumped forwards, if that is more than
+    /// `max_skew`. Smaller jumps add up until they reach that limit.
+    ///
+    /// `ahead` is the present lead of the machine's clock over the driver's wall clock. The driver
+    /// advances its wall clock with the monotonic clock, which can stand still while the machine is
+    /// frozen. So a freeze shows as a growth of `ahead`.
     pub(crate) fn detect_jump(
         &mut self,
         ahead: SignedDuration,
@@ -66,49 +85,68 @@ impl DriverClock {
         has_jumped.then_some(jump)
     }
 
-    /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's
-    /// clock is right. `max_round_trip` is the longest round trip with which a node measures the
-    /// clock.
+    /// Decides whether the driver's clock is right, and sets `state`. Each of the `statuses` comes
+    /// from a node's heartbeat, and has that node's measurement of the driver's clock. `time` is
+    /// the driver's present reading of cluster time, and `max_round_trip` is the longest time that
+    /// a measurement can have taken.
+    ///
+    /// The driver's clock can differ from cluster time although its machine agrees with the
+    /// machines of the nodes. In that case, and if `may_correct` is set, this function changes
+    /// `correction` to remove the difference.
     pub(crate) fn update<'a>(
         &mut self,
         statuses: impl Iterator<Item = &'a HeartbeatStatus> + Clone,
         time: ClusterTime,
         max_skew: Duration,
         max_round_trip: Duration,
-        may_change: bool,
+        may_correct: bool,
     ) {
-        let added = self.added;
+        let correction = self.correction;
         let of_machine = |status: &HeartbeatStatus| {
-            machine_offset(status.ahead_of_machine, added, max_round_trip)
+            machine_offset(status.ahead_of_machine, correction, max_round_trip)
         };
         let of_cluster =
             |status: &HeartbeatStatus| status.ahead_of_cluster.unwrap_or(of_machine(status));
         let machine = judge(statuses.clone().map(of_machine).collect(), max_skew);
         self.state = match judge(statuses.map(of_cluster).collect(), max_skew) {
+            // The nodes find the driver's clock right, but the store has later timestamps. That
+            // happens if cluster time is ahead of all machines, for example after a fast
+            // simulation. A node without a valid lease can't notice that, because it compares the
+            // driver's clock with that of its own machine. See the test
+            // `driver_on_a_right_machine_catches_up_with_cluster_time`.
             ClockState::Right if self.stored > time + max_skew => {
                 ClockState::Wrong(time.signed_duration_since(self.stored))
             }
             state => state,
         };
+        // The machines agree with each other, and only cluster time differs from them. Without a
+        // correction, no driver could become active. See the test
+        // `driver_keeps_cluster_time_after_all_machines_were_set_forwards`.
         if let (ClockState::Wrong(ahead), ClockState::Right, true) =
-            (self.state, machine, may_change)
+            (self.state, machine, may_correct)
         {
-            self.added = (added - ahead).clamp(-MAX_ADDED, MAX_ADDED);
+            self.correction = (correction - ahead).clamp(-MAX_CORRECTION, MAX_CORRECTION);
         }
     }
 }
 
-/// How far the driver's machine is certainly ahead of a node's machine; negative if it is behind.
+/// Returns by how much the clock of the driver's machine is at least ahead of the clock of a node's
+/// machine. The result is negative if the driver's machine is behind.
 ///
-/// The node measures a clock that includes `added`, and reports the possible offset that is nearest
-/// to 0. The true offset can be further from 0 by a round trip. Merely subtracting `added` would
-/// count that network delay as an error of the machine.
+/// `reported` is how far the node has found the driver's clock to be ahead. That includes the
+/// `correction`, which the driver adds to its machine's clock, so it is subtracted here. The node
+/// can only measure to within one round trip, and reports the possible value that is nearest to 0.
+/// This function allows for that, so that network delay does not count as an error of the machine's
+/// clock.
 fn machine_offset(
     reported: SignedDuration,
-    added: SignedDuration,
+    correction: SignedDuration,
     max_round_trip: Duration,
 ) -> SignedDuration {
-    let offset = reported - added;
+    let offset = reported - correction;
+    // The node has reported less than the correction. Up to a round trip of that shortfall can be
+    // network delay, so it is not counted. The second branch does the same for a negative
+    // correction. See the test `network_delay_does_not_make_a_corrected_clock_wrong`.
     if offset < SignedDuration::ZERO && reported >= SignedDuration::ZERO {
         (offset + max_round_trip).min(SignedDuration::ZERO)
     } else if offset > SignedDuration::ZERO && reported <= SignedDuration::ZERO {
@@ -118,8 +156,8 @@ fn machine_offset(
     }
 }
 
-/// Wrong if more than half of the offsets are above the maximum skew. Then it has the smallest of
-/// these.
+/// Judges the driver's clock by the `offsets` from it that the nodes have measured. The clock is
+/// wrong only if more than half of the offsets are above the maximum skew.
 fn judge(mut offsets: Vec<SignedDuration>, max_skew: Duration) -> ClockState {
     offsets.sort_by_key(|offset| offset.unsigned_abs());
     match offsets.get(offsets.len().saturating_sub(1) / 2) {
@@ -139,7 +177,9 @@ mod tests {
     const MAX_ROUND_TRIP: Duration = Duration::from_millis(2_500);
     const NOW: ClusterTime = ClusterTime::from_millis(1_800_000_000_000);
 
-    /// Returns the clock's state and the added time. All numbers are milliseconds.
+    /// Gives the driver's clock one measurement from each node, and returns the clock's new state
+    /// and correction. Each pair says how far the driver is ahead of the node's machine, and of
+    /// cluster time as that node knows it. All numbers are milliseconds.
     fn update_ms(clock: &mut DriverClock, offsets: &[(i64, Option<i64>)]) -> (ClockState, i64) {
         let status = |&(of_machine, of_cluster): &(i64, Option<i64>)| HeartbeatStatus {
             ahead_of_machine: SignedDuration::from_millis(of_machine),
@@ -149,12 +189,12 @@ mod tests {
         let statuses: Vec<_> = offsets.iter().map(status).collect();
         clock.update(
             statuses.iter(),
-            NOW + clock.added,
+            NOW + clock.correction,
             DEFAULT_MAX_SKEW,
             MAX_ROUND_TRIP,
             true,
         );
-        (clock.state, clock.added.millis())
+        (clock.state, clock.correction.millis())
     }
 
     fn wrong_by_ms(ahead: i64) -> ClockState {
@@ -187,7 +227,8 @@ mod tests {
             update_ms(clock, &[(-900, Some(-900))]),
             (wrong_by_ms(-900), 0)
         );
-        // The machine of the node is wrong.
+        // The node's machine is off by a year, but the driver is within 3 ms of cluster time as
+        // that node knows it. Only this second comparison counts.
         assert_eq!(
             update_ms(clock, &[(YEAR_MS, Some(3))]),
             (ClockState::Right, 0)
@@ -211,13 +252,15 @@ mod tests {
     fn network_delay_does_not_make_a_corrected_clock_wrong() {
         for sign in [1, -1] {
             let clock = &mut DriverClock {
-                added: SignedDuration::from_millis(sign * 60_000),
+                correction: SignedDuration::from_millis(sign * 60_000),
                 ..DriverClock::default()
             };
             let mut state = |reported: i64| update_ms(clock, &[(sign * reported, None)]).0;
-            // The machines differ by the maximum skew, and a message takes 41 ms.
+            // The report is 541 ms below the correction. The clock is still right, because 500 ms
+            // of that are within the maximum skew, and 41 ms can be network delay.
             assert_eq!(state(60_000 - 541), ClockState::Right);
-            // No delay explains these reports.
+            // Network delay can only bring a report closer to 0, and by at most 2.5 s. So it can't
+            // explain the next two reports.
             assert_eq!(state(60_000 + 541), wrong_by_ms(sign * 541));
             assert_eq!(state(60_000 - 3_041), wrong_by_ms(sign * -541));
         }

@@ -1,12 +1,19 @@
-//! [`Driver`]: a whole driver process, without I/O.
+//! [`Driver`] is a whole driver process, without I/O. `leasehold driver` connects it to sockets,
+//! and the simulator to its simulated network.
 //!
-//! It adds to the [`PlacementDriver`] what a process needs: the cluster record, connections to
-//! nodes, their [membership](crate::membership), and a check of its own [clock](crate::clock).
-//! `leasehold driver` connects it by sockets, the simulator by its network.
+//! The [`PlacementDriver`] inside it decides about the leases. This file adds what a process needs
+//! around that: the cluster record, the connections to the nodes, their
+//! [membership](crate::membership), and a check of the driver's own [clock](crate::clock). So this
+//! is where offers and stored leases leave for the nodes, and where their answers and heartbeats
+//! arrive.
 //!
-//! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the
-//! bytes of [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the
-//! time that [`Endpoint::next_at`] names.
+//! The *owner* is the code that runs a driver. It passes each input to [`step`](Driver::step) and
+//! carries out the outputs. It sends the bytes of [`poll_transmit`](Driver::poll_transmit) after
+//! [`DriverOutput::Transmit`], and at the time that [`Endpoint::next_at`] names.
+//!
+//! A [`Catalog`] is the decoded cluster record, and the *topology* is the list of nodes that are
+//! up. Nodes normally connect to the driver. When the simulator imitates Ignite, they watch the
+//! store instead, and the owner delivers their messages.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -43,30 +50,37 @@ use crate::placement::{PlacementConfig, PlacementDriver};
 use crate::record_sync::{RecordSync, SyncOutput};
 use crate::replica_scan::ReplicaScan;
 
-/// Interval at which a driver reads the cluster record if other drivers may change it.
+/// Interval at which a driver reads the cluster record if the cluster has other drivers, whose
+/// changes of that record it must notice.
 const SHARED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval at which a single driver reads the cluster record. It only has to find a loss of the
-/// record.
+/// Interval at which a driver reads the cluster record if it is the only driver. No other driver
+/// can change the record then, so the read only has to notice if the store has lost it.
 const SINGLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The options of one driver process. All other settings are in the cluster record.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
-    /// Name of its machine.
+    /// The name of the driver's machine. Packets to nodes on the same machine are not compressed.
     pub host: String,
-    /// The exchange versions that it offers.
+    /// The versions of the exchange protocol that the driver can use with its nodes.
     pub versions: VersionRange,
-    /// Batching and compression of its packets.
+    /// How long the driver collects messages for a packet to a node, and how it compresses that
+    /// packet.
     pub batching: BatchingConfig,
-    /// Whether other drivers may use the store.
+    /// Whether the cluster has other drivers on the same store, or could get any. Safety depends
+    /// on this: if it is false, the driver assumes that it can't be replaced while it runs.
     pub has_other_drivers: bool,
-    /// A number in which all drivers differ, so that each can recognise its own takeover.
+    /// A random number that must differ between all driver processes. The driver stores it with
+    /// each takeover. If the store's reply is lost, the number shows whether the stored takeover
+    /// is this driver's or another's.
     pub nonce: NonZeroU64,
 }
 
 impl DriverConfig {
-    /// The settings of the connections to nodes.
+    /// Combines these options with the settings in the cluster record into the configuration of the
+    /// connections to nodes. `timings` is separate, because the driver adopts changed timings with
+    /// a delay.
     pub fn connections(&self, catalog: &Catalog, timings: Timings) -> ConnectionConfig {
         let settings = catalog.settings();
         ConnectionConfig {
@@ -81,7 +95,6 @@ impl DriverConfig {
         }
     }
 
-    /// The settings of the placement driver.
     fn placement(&self, catalog: &Catalog) -> PlacementConfig {
         let settings = catalog.settings();
         PlacementConfig {
@@ -98,7 +111,9 @@ impl DriverConfig {
         }
     }
 
-    /// The timings of the placement driver. A single voter of the store elects itself at once.
+    /// The timings for the placement driver. In the model `ignite-3` the driver is the elected
+    /// leader of the store, and a single driver wins that election at once, so its takeover time is
+    /// zero.
     fn timings(&self, settings: &ClusterSettings) -> Timings {
         if settings.model.rules().store_elects_driver && !self.has_other_drivers {
             Timings {
@@ -111,15 +126,18 @@ impl DriverConfig {
     }
 }
 
-/// The clocks of the driver's machine.
+/// The readings of the machine's clocks, which the caller passes to the driver with each input.
 #[derive(Clone, Copy, Debug)]
 pub struct DriverClocks {
-    /// The source of cluster time: the machine's clock when the owner [last read
-    /// it](Driver::must_read_wall_clock), plus the monotonic time since then.
+    /// The clock from which the driver computes cluster time. The caller reads the machine's clock
+    /// once, and from then on adds the elapsed monotonic time to that reading. So setting the
+    /// machine's clock does not change this value. The caller takes a new reading only while
+    /// [`Driver::must_read_wall_clock`] is true.
     pub wall_clock: WallTime,
     /// What the machine's clock shows now. It only serves to notice that the machine was frozen.
     pub machine_clock: WallTime,
-    /// The monotonic clock. It never goes back.
+    /// The monotonic clock. It never goes back, but it can stand still while the machine is
+    /// frozen.
     pub monotonic: LocalTime,
 }
 
@@ -131,98 +149,126 @@ impl DriverClocks {
     }
 }
 
-/// Input of a driver.
+/// Everything that can happen to a driver process. Each input is passed to [`Driver::step`].
 #[derive(Debug)]
 pub enum DriverInput<'a> {
-    /// A tick, or an input from the store, or from a node that watches the store.
-    /// [`Input::Topology`] has only such nodes.
+    /// An input for the [`PlacementDriver`], the part that decides about leases. Examples are a
+    /// tick and a reply of the store.
+    ///
+    /// In the model `ignite-3`, nodes watch the store instead of connecting, and their messages
+    /// arrive in this way too. An [`Input::Topology`] must list only such nodes, because the driver
+    /// tracks the connected ones itself.
     Placement(Input),
-    /// A command, which gets one [`DriverOutput::Answer`].
+    /// An operator's command, such as a drain. It gets exactly one [`DriverOutput::Answer`] with
+    /// the same id.
     Command(CommandId, AdminCommand),
-    /// A node has connected. If its credentials limit its name, that must be one of these.
+    /// A node has connected. The list has the node names that its credentials allow, and is `None`
+    /// if they allow any name.
     Connected(ConnectionId, Option<Vec<String>>),
-    /// Bytes have arrived from a node.
+    /// Bytes have arrived on the connection to a node. They need not be whole packets.
     Received(ConnectionId, &'a [u8]),
-    /// A connection is closed.
+    /// The connection to a node has ended, so the driver can forget it.
     Closed(ConnectionId),
-    /// Continues the work for which the driver has output [`DriverOutput::SliceDue`].
+    /// Lets the driver compute new replicas for the next part of the groups, as it has requested
+    /// with [`DriverOutput::SliceDue`].
     NextSlice,
 }
 
-/// Output of a driver.
+/// An output of [`Driver::step`]. It is either an action that the caller must carry out, such as a
+/// store request, or news for logs and metrics.
 #[derive(Debug)]
 pub enum DriverOutput {
     /// A store request, an event, or a message to a node that watches the store.
     Placement(Output),
     /// A connection has bytes to send, or must be closed.
     Transmit(ConnectionId),
-    /// The next tick is due now: ticks have another length, or a takeover has used most of the time
-    /// that the stored leases had left.
+    /// The next tick should be passed at once. Either the tick interval has changed, or the driver
+    /// has just become active and the stored leases urgently need a renewal.
     TickDue,
-    /// The driver has more replicas to compute. The owner must pass [`DriverInput::NextSlice`] as
-    /// soon as it has passed the inputs that are waiting.
+    /// The driver computes new replicas for one part (a slice) of the groups at a time, and has
+    /// more to do. The caller must pass [`DriverInput::NextSlice`] as soon as it has passed the
+    /// inputs that are waiting.
     SliceDue,
     /// The nodes that are up have changed.
     Topology(Topology),
-    /// A node that is connected is up now.
+    /// A node has sent its first usable heartbeat since it connected or was down, and can get
+    /// leases now.
     NodeUp(Incarnation),
-    /// Such a node is down.
+    /// A node that was up has been silent for the detection time, has announced that it stops, or
+    /// has restarted with another id.
     NodeDown(Incarnation),
-    /// The connection of a node was closed.
+    /// The connection of a node was closed, for this reason. The node stays up until it has been
+    /// silent for the detection time, so it can reconnect without losing its leases.
     Disconnected(NodeName, CloseReason),
     /// The driver's own clock has become wrong, or right again.
     Clock(ClockState),
-    /// From now on the driver adds this time to its machine's clock. It may be negative.
+    /// The driver has corrected its clock, because cluster time differs from the clocks of all
+    /// machines. From now on, it adds this duration to its machine's clock to get cluster time. The
+    /// duration can be negative.
     ClockMoved(SignedDuration),
-    /// The driver has a new [`catalog`](Driver::catalog).
+    /// The cluster record has changed. [`Driver::catalog`] returns the new tables, members and
+    /// settings.
     Catalog,
-    /// The answer to a command.
+    /// The result of the [`DriverInput::Command`] with this id.
     Answer(CommandId, Answer),
 }
 
-/// A driver process.
+/// A driver process as a state machine: the placement driver, its connections to the nodes, and its
+/// copy of the cluster record.
 #[derive(Debug)]
 pub struct Driver {
     placement: PlacementDriver,
     config: DriverConfig,
     record: RecordSync,
-    /// The version of the record that the placement driver has.
+    /// The version of the cluster record that has been passed to the placement driver. The field
+    /// `record` can have a newer version during a call of [`Self::step`], but not when that call
+    /// returns.
     catalog: Arc<Catalog>,
     replica_scan: ReplicaScan,
     endpoint: Endpoint,
-    /// The timings in force that the endpoint has. `None` after a change of the record.
-    announced: Option<Timings>,
+    /// The timings that were last passed to the connections. It is reset to `None` when the
+    /// cluster record changes, so that the connections get their settings again.
+    announced_timings: Option<Timings>,
     membership: Membership,
     member_changes: MemberChanges,
-    /// The nodes that watch the store and are up.
+    /// The nodes that are up and get their leases by watching the store, as in the model
+    /// `ignite-3`.
     watchers: Topology,
-    /// These, and the connected nodes that are up.
+    /// All nodes that are up, whether they are connected to this driver or watch the store.
     topology: Topology,
     clock: DriverClock,
-    /// The clocks at the last step.
+    /// The clock readings of the previous step. Comparing them with the next ones reveals a pause
+    /// of the process.
     clocks: Option<DriverClocks>,
-    /// The last setting of the clock, while nodes may report what they have measured before it.
+    /// Set for a while after the driver's clock was set or corrected. Nodes measure that clock and
+    /// report the result in their heartbeats, and during this time their results can still be from
+    /// before the change.
     clock_step: Option<ClockStep>,
     /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
     is_reported_wrong: bool,
     /// Connections with bytes to send, in any order and maybe repeated. Empty between steps.
-    ready: Vec<ConnectionId>,
-    /// Empty between steps. It is kept so that a heartbeat needs no allocation.
+    ready_connections: Vec<ConnectionId>,
+    /// A buffer for the messages that are decoded from a node's bytes. It is empty between steps,
+    /// and is kept so that a heartbeat needs no allocation.
     received: Vec<NodeMessage>,
 }
 
-/// A recent setting of a driver's clock.
+/// Notes that the driver's clock was recently set or corrected (it has *stepped*). The driver
+/// learns from the nodes' measurements whether its clock is right, so it needs new measurements
+/// now.
 #[derive(Clone, Copy, Debug)]
 struct ClockStep {
-    /// From this time on, all nodes report on the new clock.
+    /// From this time on, each heartbeat of a node has a measurement of the driver's clock that
+    /// was taken after that clock was changed.
     measured_from: LocalTime,
-    /// Whether the connections were closed at the step. Each later status is then about the new
-    /// clock.
+    /// Whether the driver closed its connections when its clock was changed. Nodes measure the
+    /// driver's clock anew when they reconnect, so the driver then need not wait until
+    /// `measured_from`.
     has_closed_connections: bool,
 }
 
 impl Driver {
-    /// A driver without connections. It begins its work at [`Input::Start`].
+    /// Creates a driver without connections. It begins its work at [`Input::Start`].
     pub fn new(catalog: Arc<Catalog>, config: DriverConfig) -> Self {
         let settings = catalog.settings();
         let mut placement =
@@ -230,7 +276,7 @@ impl Driver {
         placement.set_nonce(config.nonce);
         placement.set_assignments(Arc::new(catalog.assignments()));
         Self {
-            announced: None,
+            announced_timings: None,
             placement,
             endpoint: Endpoint::new(config.connections(&catalog, settings.timings)),
             record: RecordSync::new(catalog.clone()),
@@ -245,32 +291,37 @@ impl Driver {
             clocks: None,
             clock_step: None,
             is_reported_wrong: false,
-            ready: Vec::new(),
+            ready_connections: Vec::new(),
             received: Vec::new(),
         }
     }
 
-    /// Sets whether the cluster has never had an active driver. No node can then hold a lease that
-    /// the store has lost, so this driver does not wait for such leases when it first becomes
-    /// active. A store can't show that: it may have been restored.
+    /// Tells the driver whether the cluster is new, which means that it has never had an active
+    /// driver. In a new cluster no node can hold a lease yet, so the first active driver skips the
+    /// usual wait for leases that the store may have lost.
+    ///
+    /// The caller must supply this fact, because an emptied or restored store can look like that of
+    /// a new cluster.
     pub fn set_new_cluster(&mut self, is_new: bool) {
         self.placement.set_new_cluster(is_new);
     }
 
-    /// Lets this driver take over as soon as it has read the store, without waiting for heartbeats.
-    /// The caller must know that no other driver is active, as a simulation does when it is
-    /// continued.
+    /// Lets this driver take over as soon as it has read the store, without waiting for the
+    /// previous driver's heartbeats to time out. The caller must know that no other driver is
+    /// active. The simulator knows that when it continues a stored simulation.
     pub fn take_over_at_once(&mut self) {
         self.placement.take_over_at_once();
     }
 
-    /// Moves no leases to a node for even shares before a time of the monotonic clock. A continued
-    /// simulation passes on in this way which nodes have failed lately.
+    /// Forbids moving leases to `node` for an even number of leases per node, until the monotonic
+    /// clock shows `time`. When the simulator continues a stored simulation, it uses this to tell
+    /// the new driver which nodes have failed lately.
     pub fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
         self.placement.distrust_until(node, time);
     }
 
-    /// The tables, members and settings that the driver follows.
+    /// The driver's present copy of the cluster record, with the tables, the members and the
+    /// settings.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
@@ -279,22 +330,26 @@ impl Driver {
         self.catalog.settings()
     }
 
-    /// Whether the store never loses a write, so that any driver may become active.
+    /// Whether the store is assumed never to lose a write, as in the model `ignite-3`. The driver
+    /// then also skips the check of its own clock.
     fn trusts_store(&self) -> bool {
         !self.settings().model.rules().waits_for_lost_leases
     }
 
-    /// The placement driver.
+    /// The part of the driver that decides about leases. Use it to query the driver's role, its
+    /// timings and the stored leases.
     pub fn placement(&self) -> &PlacementDriver {
         &self.placement
     }
 
-    /// The connections to nodes.
+    /// The connections to the nodes. Use it to find out who is connected, and when the next packet
+    /// is due.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// The nodes that have connected.
+    /// The nodes that have connected to this driver, with their last heartbeats. This includes
+    /// nodes that have gone down since.
     pub fn members(&self) -> &BTreeMap<NodeName, Member> {
         self.membership.members()
     }
@@ -310,36 +365,40 @@ impl Driver {
             .min(self.catalog.tables().group_count())
     }
 
-    /// The nodes that are up.
+    /// The nodes that are up as this driver sees them. Another driver can reach other nodes.
     pub fn topology(&self) -> &Topology {
         &self.topology
     }
 
-    /// Whether the driver's clock is right.
+    /// Whether the driver's clock agrees with cluster time, according to the measurements of its
+    /// nodes.
     pub fn clock_state(&self) -> ClockState {
         self.clock.state
     }
 
-    /// Whether the owner must read the machine's clock again, because an operator may have
-    /// corrected it. Otherwise [`DriverClocks::wall_clock`] follows the monotonic clock from the
-    /// start of the process on.
+    /// Whether the caller must take [`DriverClocks::wall_clock`] from a new reading of the
+    /// machine's clock, instead of advancing it with the monotonic clock.
+    ///
+    /// That is so while the driver is not active and its clock is wrong. If an operator then
+    /// corrects the machine's clock, the driver notices it without a restart.
     pub fn must_read_wall_clock(&self) -> bool {
         matches!(self.clock.state, ClockState::Wrong(_)) && !self.placement.role().is_active()
     }
 
     /// Cluster time when the machine's clock shows `wall_clock`.
     pub fn cluster_time(&self, wall_clock: WallTime) -> ClusterTime {
-        wall_clock.to_cluster_time() + self.clock.added
+        wall_clock.to_cluster_time() + self.clock.correction
     }
 
-    /// The next bytes to send on a connection.
+    /// Returns the next bytes to send on a connection, or `None` if nothing is due yet.
     #[inline]
     pub fn poll_transmit(&mut self, clocks: DriverClocks, id: ConnectionId) -> Option<Vec<u8>> {
         self.endpoint
             .poll_transmit(clocks.monotonic, self.cluster_time(clocks.wall_clock), id)
     }
 
-    /// Whether the owner must close a connection, because it has timed out or for another reason.
+    /// Whether the caller must close a connection, for example because it has timed out or the
+    /// driver has refused the node.
     #[inline]
     pub fn must_close(&mut self, clocks: DriverClocks, id: ConnectionId) -> bool {
         self.endpoint.check_timeouts(clocks.monotonic, id);
@@ -353,7 +412,7 @@ impl Driver {
         input: DriverInput<'_>,
         out: &mut Vec<DriverOutput>,
     ) {
-        self.advance(clocks);
+        self.detect_pause_or_clock_step(clocks);
         self.check_for_freeze(clocks, out);
         let tick = self.placement.tick_interval();
         let now = clocks.monotonic;
@@ -367,10 +426,14 @@ impl Driver {
                 );
                 self.step_placement(clocks, Input::Start, out);
             }
-            DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
+            DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own_request(id) => {
                 let due_changes = |catalog: &Catalog| {
                     if !std::ptr::eq(catalog, &*self.catalog) {
-                        // The reply has brought a new version of the record.
+                        // The reply has brought a new version of the cluster record. The planned
+                        // changes of the members, such as the replacement of a dead node, are for
+                        // the old version, so they are worked out again. If they were skipped
+                        // instead, a series of commands could keep delaying them. See the test
+                        // `commands_do_not_delay_the_stored_downtime`.
                         self.member_changes.update(
                             clocks.coarse_now(),
                             catalog,
@@ -396,7 +459,8 @@ impl Driver {
                 self.update_topology(clocks, out);
             }
             DriverInput::Placement(Input::Tick) => {
-                // A heartbeat can be late by its interval.
+                // Even a healthy node is silent for one heartbeat interval, so the detection time
+                // counts only from when its next heartbeat was due.
                 let timeout =
                     self.settings().failures.detection + self.settings().connection_heartbeat();
                 self.membership.expire(now, timeout);
@@ -418,12 +482,19 @@ impl Driver {
                 self.poll_record(clocks.coarse_now());
             }
             DriverInput::Placement(input) => {
+                // A read of the leases also returns the cluster record. The driver adopts that
+                // record first, so that it becomes active with the present tables and settings. If
+                // the stored record is missing, damaged or outdated, the driver at once begins to
+                // write its own copy back.
                 if let Input::Reply(_, StoreReply::Read(stored)) = &input {
                     if self.record.observe(stored.record.as_ref()) == Ok(true) {
                         self.record.poll(clocks.coarse_now(), Duration::ZERO);
                     }
                     self.follow_record(clocks, out);
                 }
+                // This reply can make the driver take over, which it must not do with a clock that
+                // is behind the timestamps in the store. So the driver first checks its clock
+                // against the timestamps in the reply.
                 if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
                     &input
                 {
@@ -450,7 +521,7 @@ impl Driver {
                 if let Some(names) = allowed_names {
                     self.endpoint.set_allowed_names(id, names);
                 }
-                self.ready.push(id);
+                self.ready_connections.push(id);
             }
             DriverInput::Received(id, bytes) => self.on_received(clocks, id, bytes, out),
             DriverInput::NextSlice => self.scan_replicas(clocks, out),
@@ -460,8 +531,11 @@ impl Driver {
                 }
             }
         }
+        // The store belongs to another cluster, for example because it was emptied and initialised
+        // again. The driver halts, so that it does not mix the leases of two clusters. See the test
+        // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
         if let Some(other) = self.record.other_cluster {
-            self.ready.clear();
+            self.ready_connections.clear();
             let own = self.catalog.record().identity.id;
             let reason = format!(
                 "its store has cluster {other} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
@@ -475,9 +549,9 @@ impl Driver {
         if self.placement.tick_interval() != tick {
             out.push(DriverOutput::TickDue);
         }
-        self.ready.sort_unstable();
-        self.ready.dedup();
-        out.extend(self.ready.drain(..).map(DriverOutput::Transmit));
+        self.ready_connections.sort_unstable();
+        self.ready_connections.dedup();
+        out.extend(self.ready_connections.drain(..).map(DriverOutput::Transmit));
     }
 
     fn review_members(&mut self, clocks: DriverClocks) {
@@ -489,6 +563,8 @@ impl Driver {
         );
     }
 
+    /// Reads the cluster record if that is due: at once if the driver has a change of the members
+    /// to store, and otherwise at a regular interval.
     fn poll_record(&mut self, now: LocalTime) {
         let interval = match self.member_changes.apply_due(
             now,
@@ -502,12 +578,15 @@ impl Driver {
             None if self.config.has_other_drivers => SHARED_POLL_INTERVAL,
             None => SINGLE_POLL_INTERVAL,
         };
-        // A tick can be slightly less than its interval after the last request.
+        // The time for the next read of the cluster record is checked at ticks. Without this
+        // tolerance, a tick that comes slightly before the interval has passed would put off the
+        // read until the next tick.
         let tolerance = (self.placement.tick_interval() / 2).floor_millis();
         self.record.poll(now, interval.saturating_sub(tolerance));
     }
 
-    /// Passes on a new version of the record, and then the outputs of [`RecordSync`].
+    /// If the cluster record has changed, gives the placement driver the new settings, tables and
+    /// members. Then appends the store requests, answers and events of [`RecordSync`] to `out`.
     fn follow_record(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         if !Arc::ptr_eq(&self.catalog, &self.record.catalog) {
             let new = self.record.catalog.clone();
@@ -545,7 +624,8 @@ impl Driver {
         }));
     }
 
-    /// Passes on the new replicas of the next slice of groups.
+    /// Computes the replicas of the next part of the groups, and gives the placement driver those
+    /// that have changed. Doing all groups in one step could delay a renewal.
     fn scan_replicas(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         let changes = self
             .replica_scan
@@ -560,7 +640,9 @@ impl Driver {
         }
     }
 
-    /// Executes a command that needs the active driver.
+    /// Carries out an operator's command, which the caller has translated into an `input` for the
+    /// placement driver, and outputs the answer. The answer is an error if `input` is one, or if
+    /// this driver is not active.
     fn execute(
         &mut self,
         clocks: DriverClocks,
@@ -580,7 +662,8 @@ impl Driver {
         ));
     }
 
-    /// The request of a holder that its lease is not prolonged.
+    /// Validates an operator's command to move the lease of a group, optionally to a `candidate`.
+    /// Returns the input that the holder itself would send to give up that lease.
     fn release_lease(
         &self,
         clocks: DriverClocks,
@@ -634,59 +717,72 @@ impl Driver {
         }
     }
 
-    /// Passes on the settings and the number of nodes in the record. They take effect without an
-    /// interruption.
+    /// Gives the placement driver the settings and the number of nodes from the present cluster
+    /// record. The connections get the new settings at the end of the step.
     fn reconfigure(&mut self) {
         self.placement
             .reconfigure(self.config.placement(&self.catalog));
-        self.announced = None;
+        self.announced_timings = None;
     }
 
-    /// Sends the nodes the timings in force, if these or the record have changed.
+    /// Updates the settings of the connections, and so of the nodes, if the placement driver's
+    /// timings or the cluster record have changed.
     fn announce_timings(&mut self, now: LocalTime) {
         let timings = self.placement.timings();
-        if self.announced == Some(timings) {
+        if self.announced_timings == Some(timings) {
             return;
         }
-        self.announced = Some(timings);
+        self.announced_timings = Some(timings);
         if self
             .endpoint
             .reconfigure(now, self.config.connections(&self.catalog, timings))
         {
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         }
     }
 
-    /// Detects a pause of the process, and a step of the machine's clock.
-    fn advance(&mut self, clocks: DriverClocks) {
+    /// Compares the clocks with those of the previous step, to notice that the process was paused
+    /// or that its wall clock was set.
+    fn detect_pause_or_clock_step(&mut self, clocks: DriverClocks) {
         let Some(last) = self.clocks.replace(clocks) else {
             return;
         };
         let elapsed = clocks.monotonic - last.monotonic;
-        // Without a pause, a tick or the heartbeat of any node arrives within this time.
+        // A running driver gets some input at least this often: either a tick, or the heartbeat of
+        // a node.
         let half_detection = (self.settings().failures.detection / 2).floor_millis();
         let longest_idle = self.placement.tick_interval().min(half_detection);
+        // The process was paused, and could not receive heartbeats. That time must not count as
+        // silence of the nodes, or they would all seem to be down. See the scenario
+        // `pause-below-a-tick`.
         if elapsed > longest_idle {
-            self.membership.skip(elapsed - longest_idle);
+            self.membership.discount_pause(elapsed - longest_idle);
         }
         let expected = last.wall_clock + elapsed;
+        // The wall clock has not simply advanced with the monotonic clock. The caller has read the
+        // machine's clock again, for example after an operator has corrected it.
         if clocks.wall_clock != expected
             && clocks.wall_clock.abs_diff(expected) > self.placement.tolerated_lag()
         {
             self.on_clock_set(clocks);
-            // It made up for the error of the old time.
+            // `correction` is the offset that the driver adds to its wall clock to get cluster
+            // time. It was computed for the old reading of the wall clock, and would be wrong for
+            // the new one. The scenario `clock-corrected-during-read` reaches this.
             if !self.placement.role().is_active() {
-                self.clock.added = SignedDuration::ZERO;
+                self.clock.correction = SignedDuration::ZERO;
             }
         }
     }
 
-    /// Handles a jump of the machine's clock. Either that clock was set, or the machine was frozen
-    /// and the driver's clock is now behind. A node that was frozen too would take the old time,
-    /// and serve leases that another driver has replaced.
+    /// Notices that the machine may have been frozen, for example as a suspended virtual machine.
+    /// The sign of that is a forward jump of the machine's clock, although an operator can also
+    /// have set that clock.
     ///
-    /// So an active driver gives no time until it has stored a new write. Any other driver closes
-    /// its connections, which makes the nodes stop following it.
+    /// After a freeze, the driver's own clock is behind, because it advances with the monotonic
+    /// clock. A node that was frozen too would adopt that old time, and would serve leases that
+    /// another driver has replaced meanwhile. So after a jump, an active driver does not tell its
+    /// nodes the time until it has stored a new write, which proves that it is still the active
+    /// one. A standby closes its connections, which makes the nodes stop following its clock.
     fn check_for_freeze(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         inject!(FrozenDriverGivesTime, return);
         let ahead = clocks
@@ -697,37 +793,58 @@ impl Driver {
             return;
         };
         self.endpoint.add_unmeasured(jump);
-        // The successor of a single driver starts only when this process has ended.
+        // A single driver can't have been replaced during a freeze, because it locks the store
+        // until its process ends.
         if self.config.has_other_drivers {
             self.step_placement(clocks, Input::ClockJumped(jump), out);
+            // A node can still follow the clock of a standby that was active earlier. If both were
+            // frozen, the standby must not confirm the node's old time. See the scenario
+            // `frozen-standby-and-node`.
             if !self.placement.role().is_active() {
                 self.on_clock_set(clocks);
             }
         }
     }
 
-    /// Withholds the time while a freeze is suspected: see [`Self::check_for_freeze`].
+    /// Nodes ask the driver what the cluster time is. This function makes the connections leave
+    /// such requests unanswered while the active driver suspects that its machine was frozen,
+    /// because its clock could be behind. The answers resume when the driver has stored a new
+    /// write, which proves that no other driver has taken over.
     fn update_withheld_time(&mut self, clocks: DriverClocks) {
         let has_ended = self
             .endpoint
             .set_time_withheld(self.placement.has_unmeasured_time());
+        // The driver has stored a write after the suspected freeze, so it was not replaced. The
+        // connections can now send the answers that they have held back. The scenario
+        // `freeze-outlasts-leases` reaches this.
         if has_ended && self.placement.role().is_active() {
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         } else if has_ended {
+            // The driver has stepped down after a suspected freeze, so another driver has probably
+            // taken over, and this one's clock may really be behind. It closes the connections, so
+            // that nodes which have asked for the time don't get that old time. See the test
+            // `standby_replaces_a_frozen_driver_without_the_loss_of_a_lease`.
             self.on_clock_set(clocks);
         }
     }
 
-    /// Lets the nodes measure the clock again. A status does not say from when its measurement is,
-    /// and waiting until it must be a new one takes as long as the leases may have left. So a
-    /// driver that sends no leases yet closes its connections.
+    /// Discards the nodes' measurements of the driver's clock, because that clock was set or
+    /// corrected. The driver can't become active until new measurements show that its clock is
+    /// right.
+    ///
+    /// A node's heartbeat does not say how old its measurement is. Only after about half a lease
+    /// interval is the measurement certainly a new one, and the leases could expire during such a
+    /// delay. So a driver that is not active closes its connections, which makes the nodes
+    /// reconnect and measure again at once.
     fn on_clock_set(&mut self, clocks: DriverClocks) {
-        // Nodes ignore replies that take longer than half the lease interval.
+        // After this delay, each heartbeat has a new measurement of the driver's clock. A node
+        // measures with a request and a reply, and ignores replies that take more than half the
+        // lease interval. It then reports the result in its next heartbeat.
         let delay = self.placement.timings().due_within() + self.settings().connection_heartbeat();
         let closes_connections = !self.placement.role().is_active();
         if closes_connections {
             self.endpoint.on_clock_set();
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         }
         self.membership.on_clock_set();
         self.clock_step = Some(ClockStep {
@@ -737,7 +854,9 @@ impl Driver {
         self.clock.state = ClockState::Unknown;
     }
 
-    /// Judges the own clock, and decides whether the driver may become active.
+    /// Judges the driver's own clock by the measurements of the nodes, and corrects it if possible.
+    /// It also allows or forbids a takeover: the driver is only allowed to become active if its
+    /// clock is right and at least one node is up.
     fn check_clock(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         if self.trusts_store() {
             self.placement.set_may_take_over(true);
@@ -754,27 +873,30 @@ impl Driver {
             .filter(|member| is_measured && !member.is_status_outdated)
             .filter_map(|member| member.status.as_ref());
         let time = self.cluster_time(clocks.wall_clock).floor_millis();
-        let added = self.clock.added;
-        let may_change = !self.placement.role().is_active();
+        let old_correction = self.clock.correction;
+        let may_correct = !self.placement.role().is_active();
         self.clock.update(
             statuses,
             time,
             self.placement.timings().max_skew,
             self.placement.timings().due_within(),
-            may_change,
+            may_correct,
         );
-        if self.clock.added < added {
+        if self.clock.correction < old_correction {
             self.placement.on_clock_set_back();
         }
-        if self.clock.added != added {
+        if self.clock.correction != old_correction {
             self.on_clock_set(clocks);
-            out.push(DriverOutput::ClockMoved(self.clock.added));
+            out.push(DriverOutput::ClockMoved(self.clock.correction));
         }
         let state = self.clock.state;
-        if state != ClockState::Unknown && self.is_reported_wrong == (state == ClockState::Right) {
-            self.is_reported_wrong = state != ClockState::Right;
+        let is_wrong = matches!(state, ClockState::Wrong(_));
+        if state != ClockState::Unknown && is_wrong != self.is_reported_wrong {
+            self.is_reported_wrong = is_wrong;
             out.push(DriverOutput::Clock(state));
         }
+        // Only connected nodes measure the driver's clock. If there is no measurement because all
+        // nodes watch the store instead, the clock counts as right.
         let is_right = state == ClockState::Right || !has_statuses;
         self.placement
             .set_may_take_over(is_right && !self.topology.is_empty());
@@ -792,17 +914,23 @@ impl Driver {
         let mut messages = std::mem::take(&mut self.received);
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
-        self.ready.push(id);
+        self.ready_connections.push(id);
+        // A node knows a later generation of the cluster, so this driver runs on an outdated store.
+        // The endpoint refuses all nodes then, and each connection has to send that refusal. See
+        // the test `driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects`.
         if self.endpoint.check_generation().is_err() {
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         }
-        // Messages count also if the same bytes end the connection. A node that leaves sends its
-        // Done last.
+        // The received messages are handled even if the last of them has closed the connection. A
+        // stopping node sends its Done just before it closes, and the handover of its leases waits
+        // for that Done.
         let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
             return;
         };
         for message in messages.drain(..) {
             match message {
+                // A new node has connected, but the driver already knows as many nodes as a cluster
+                // can have.
                 NodeMessage::Hello(_)
                     if self.members().len() >= MAX_NODES
                         && !self.members().contains_key(&node.name) =>
@@ -811,13 +939,18 @@ impl Driver {
                         .endpoint
                         .refuse(id, &format!("a cluster has at most {MAX_NODES} nodes"));
                 }
-                // This may have closed an earlier connection of the node.
-                NodeMessage::Hello(_) => self.ready.extend(
+                // If this node was already connected, the endpoint has just closed its old
+                // connection, which has no peer any more. The caller only checks whether to close a
+                // socket after a `DriverOutput::Transmit`, so each connection without a peer gets
+                // one.
+                NodeMessage::Hello(_) => self.ready_connections.extend(
                     self.endpoint
                         .connections()
                         .filter(|id| self.endpoint.peer(*id).is_none()),
                 ),
-                // An earlier heartbeat in the same bytes has made the driver set its clock.
+                // Several heartbeats have arrived together, and an earlier one has made the driver
+                // correct its clock. This heartbeat is ignored. It has a measurement of the
+                // driver's clock from before the correction, which would be mistaken for a new one.
                 NodeMessage::Heartbeat(_)
                     if matches!(self.endpoint.close_reason(id), Some(CloseReason::ClockSet)) => {}
                 NodeMessage::Heartbeat(heartbeat) => {
@@ -852,10 +985,15 @@ impl Driver {
         let Some(status) = heartbeat.status else {
             return;
         };
+        // An operator has removed this node from the cluster, but its process is still connected.
+        // Its heartbeats must not make it count as up again. The scenario
+        // `lapse-below-a-millisecond` reaches this.
         if self.catalog.members().of(&node.name) == MemberState::Removed {
             return;
         }
-        // The store may have lost the batch that the node has.
+        // Nodes only get batches that were stored. So cluster time has reached the timestamp of
+        // this node's batch, even if the store has lost that batch since. If the driver's clock is
+        // far behind that timestamp, it is wrong.
         self.clock.record_stored(status.leases.batch_time);
         let is_leaving = self
             .membership
@@ -869,7 +1007,9 @@ impl Driver {
             );
             self.review_members(clocks);
         }
-        // With a wrong clock, the driver would blame the nodes for the difference.
+        // With an `Input::NodeReport`, the placement driver compares the node's clock with its own.
+        // A standby whose own clock may be wrong would blame the node for the difference, so such a
+        // standby only records that the node is alive.
         let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
         match status.to_report(node.id) {
             Some(mut report) if can_judge => {
@@ -883,10 +1023,13 @@ impl Driver {
         }
     }
 
-    /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the
-    /// process of a removed one.
+    /// Drops what the driver knows of nodes that the cluster record lists as removed, or as
+    /// forgotten after a long downtime. If a removed node is still connected, the active driver
+    /// tells its process to end.
     fn drop_former_members(&mut self, now: LocalTime) {
-        // Another driver may have added a node again before it has connected.
+        // An operator may have added a removed node again through another driver, and this driver
+        // may not have read that change yet. So it only tells a removed node to end if the node
+        // connected before the last read of the cluster record.
         let read_at = if self.config.has_other_drivers {
             self.record.read_at
         } else {
@@ -899,7 +1042,7 @@ impl Driver {
             let member = self.members().get(name).copied();
             if state == MemberState::Removed {
                 if self.placement.role().is_active() {
-                    self.ready.extend(self.endpoint.dismiss_removed(
+                    self.ready_connections.extend(self.endpoint.dismiss_removed(
                         name,
                         member.map(|member| member.id),
                         read_at,
@@ -913,6 +1056,8 @@ impl Driver {
         }
     }
 
+    /// Outputs the nodes that have come up or gone down since the last call, and gives the
+    /// placement driver the new topology.
     fn report_membership(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         let changes = self.membership.take_changes();
         if !changes.is_empty() {
@@ -944,7 +1089,12 @@ impl Driver {
         self.review_members(clocks);
     }
 
+    /// Passes an input to the placement driver. Offers and newly stored leases go to the
+    /// connections of their nodes, and all other outputs to `out`.
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {
+        // The store belongs to another cluster, so the driver halts at the end of this step, and
+        // must not write any leases before that. See the test
+        // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
         if self.record.other_cluster.is_some() {
             return;
         }
@@ -958,7 +1108,7 @@ impl Driver {
         let is_silent = self.must_be_silent();
         let sends_leases = self.placement.role().is_active() && !is_silent;
         if self.endpoint.set_active(sends_leases) {
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         }
         if outputs.is_empty() {
             return;
@@ -969,9 +1119,14 @@ impl Driver {
             .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));
         for output in outputs {
             let connection = match &output {
+                // The driver has stored nothing for so long that it may have been replaced. These
+                // messages would bring its outdated view of cluster time to the nodes. See the
+                // scenario `replaced-driver-ahead`.
                 Output::Offers(..) | Output::Prepare(..) if is_silent => continue,
                 Output::Offers(node, leases) => {
-                    // A node has no consensus groups: it leads the groups that it is offered.
+                    // A node declines an offer if another node is the leader of the group's
+                    // replicas, as Raft would elect one in Ignite. Nodes that connect to the driver
+                    // elect no leaders, so each offer names its receiver as the leader.
                     let mut members = self.membership.members().iter();
                     let leader = members.find(|(_, member)| member.id == *node);
                     let offers = leases.iter().map(|lease| Offer {
@@ -983,7 +1138,7 @@ impl Driver {
                 Output::Prepare(node, prepare) => self.endpoint.prepare(*node, prepare.clone()),
                 _ => None,
             };
-            self.ready.extend(connection);
+            self.ready_connections.extend(connection);
             if connection.is_none() {
                 out.push(DriverOutput::Placement(output));
             }
@@ -992,25 +1147,33 @@ impl Driver {
         let is_renewal_due = self.placement.stored_leases().is_some_and(|(.., leases)| {
             !leases.is_empty() && leases.common_expiration().time() < due_before
         });
+        // The takeover has used up much of the time that the stored leases had left, so they could
+        // expire before the next regular tick. See the test
+        // `deleted_epoch_interrupts_no_partition`.
         if is_activated && is_renewal_due && !self.trusts_store() {
             out.push(DriverOutput::TickDue);
         }
     }
 
-    /// Whether the driver must send its nodes no leases, offers or Prepares until it has stored
-    /// another write.
+    /// Whether the driver must stop sending leases, offers and handover messages to its nodes until
+    /// it has stored another write. That is so when it has stored nothing for the takeover time
+    /// plus one lease interval.
     ///
-    /// A driver that is cut off from the store does not learn that it was replaced. Its messages
-    /// carry its time, which is ahead of the cluster's if its successor was frozen. The nodes would
-    /// then seem to have slow clocks, and get no leases (`replaced-driver-ahead.toml`). The silence
-    /// costs nothing if no other driver has taken over, because the leases have expired by then,
-    /// and new ones must wait anyway.
+    /// A driver that is cut off from the store does not learn that another driver has replaced it.
+    /// If the new driver's machine is then frozen, cluster time falls behind the old driver's
+    /// clock. The old driver's messages would bring its later time to the nodes, and the new driver
+    /// would take the nodes' clocks for slow and grant them no leases. See the scenario
+    /// `replaced-driver-ahead`.
+    ///
+    /// If no other driver has taken over, the silence does no harm: the leases have expired by
+    /// then, and the driver can't publish new ones without the store.
     fn must_be_silent(&self) -> bool {
         inject!(ReplacedDriverKeepsSending, return false);
         self.placement.may_be_replaced()
     }
 
-    /// Sends the nodes what the store has acknowledged. That needs no watch.
+    /// Sends the nodes the last batch that the store has acknowledged, unless it was sent before.
+    /// This is how connected nodes get their leases, because they don't watch the store.
     fn publish_leases(&mut self) {
         let Some((term, revision, time, batch)) = self.placement.stored_leases() else {
             return;
@@ -1022,7 +1185,7 @@ impl Driver {
             batch: batch.clone(),
         });
         if is_new {
-            self.ready.extend(self.endpoint.connections());
+            self.ready_connections.extend(self.endpoint.connections());
         }
     }
 }

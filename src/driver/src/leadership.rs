@@ -1,4 +1,16 @@
-//! [`Leadership`]: all state that only the active driver has. Stepping down drops it.
+//! The work of the active driver, which takes each lease from its grant to its end. [`Leadership`]
+//! owns all state that only the active driver has, so stepping down simply drops it.
+//!
+//! At each tick, and when a node's message makes it urgent, [`Leadership::renew`] plans the next
+//! batch and sends it to the store. That one batch has all grants, publications, renewals and
+//! denials that are due. When the store's reply arrives in [`Leadership::on_write_reply`], the new
+//! leases are offered to their nodes.
+//!
+//! The *ledger* keeps the stored leases and enforces the safety rules. It also decides on the *wait
+//! for lost leases*: if the store may have lost writes, the driver keeps renewing, but publishes no
+//! new lease until any lost one has expired. One reason to suspect that is an *acknowledgement
+//! gap*, a time in which the store acknowledged no write of this driver. The *waits* in a batch are
+//! something else: they are the stored timings that tell each driver how long it has to wait.
 
 use std::time::Duration;
 
@@ -27,7 +39,8 @@ use crate::step::Step;
 use crate::wait_monitor::WaitMonitor;
 use crate::writer::BatchWriter;
 
-/// The ticks and heartbeats of a driver since it has taken the epoch.
+/// When the driver has last ticked and last sent a heartbeat in its epoch. This is separate from
+/// [`Leadership`], because a driver must send heartbeats while it is still reading the leases.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tenure {
     pub last_tick: Option<Tick>,
@@ -35,7 +48,7 @@ pub(crate) struct Tenure {
     heartbeat_sent_at: Option<LocalTime>,
 }
 
-/// The clocks at a tick.
+/// The time of a tick, on the monotonic clock and on the hybrid clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tick {
     pub now: LocalTime,
@@ -43,8 +56,9 @@ pub(crate) struct Tick {
 }
 
 impl Tenure {
-    /// Sends a heartbeat if one is due. It does not wait for earlier replies, so that a slow store
-    /// causes no takeover.
+    /// Sends a heartbeat to the store if one is due, even if earlier heartbeats are still
+    /// unanswered. Otherwise a slow store would space the heartbeats out so much that a standby
+    /// takes over.
     pub(crate) fn send_heartbeat(
         &mut self,
         epoch: Epoch,
@@ -52,10 +66,13 @@ impl Tenure {
         reached_nodes: Option<u32>,
         step: &mut Step<'_>,
     ) {
+        // A driver that has the epoch but can't read the leases renews nothing. It stops its
+        // heartbeats after a while, so that a standby takes over. See the scenario
+        // `read-without-reply`.
         let is_stuck = |since| step.now >= since + step.timings.stuck_after();
         let is_due = |sent_at| step.now >= sent_at + step.heartbeat_interval();
         if self.heartbeat_sent_at.is_none_or(is_due)
-            && !step.store.undecided_since().is_some_and(is_stuck)
+            && !step.store.role_request_sent_at().is_some_and(is_stuck)
         {
             self.heartbeat_sent_at = Some(step.now);
             step.send_periodic(StoreRequest::Heartbeat {
@@ -67,8 +84,8 @@ impl Tenure {
     }
 }
 
-/// The state of the active driver. If the ledger begins the [next term](crate::ledger::lost) in the
-/// same epoch, that term continues with this state.
+/// The state of the active driver. It lasts until the driver steps down or has to read the leases
+/// again, so it can span several [terms](crate::ledger::lost).
 #[derive(Debug)]
 pub(crate) struct Leadership {
     pub tenure: Tenure,
@@ -76,36 +93,46 @@ pub(crate) struct Leadership {
     pub writer: BatchWriter,
     pub offers: Offers,
     pub moves: Moves,
-    /// Number of assigned groups without a candidate at the last tick.
+    /// The number of groups for which no node could take a lease, when the last batch was planned.
     pub without_candidate: usize,
-    /// See [`RenewalPlan::delayed_until`].
+    /// Set while the driver delays the replacement of an expired lease after a short
+    /// acknowledgement gap. During that gap, another driver could have taken over and renewed the
+    /// lease. The value is the latest time at which the delay ends.
     delayed_until: Option<LocalTime>,
     wait_monitor: WaitMonitor,
-    /// The last tick at which the driver sent no heartbeat because it was
-    /// [stuck](BatchWriter::is_stuck).
+    /// The last tick at which the driver sent no heartbeat on purpose, because it had been unable
+    /// to store a batch for two lease intervals.
     withheld_heartbeat_at: Option<LocalTime>,
-    /// Whether no batch has been planned since the last tick. With a slow store, a write can be
-    /// pending at every tick.
+    /// Whether the next batch is allowed to grant leases to groups that have none. Each tick sets
+    /// this, and planning a batch clears it. It outlasts the tick because on a slow store, a write
+    /// can be pending at every tick, so that all batches are planned between ticks.
     are_grants_due: bool,
-    /// See [`Renewals::since`].
+    /// Since when the driver has renewed the stored leases without letting them expire. If a node
+    /// reports expired leases, the driver only counts that against the node once the first of
+    /// these renewals has had time to reach it.
     renewed_since: HybridTimestamp,
     /// Whether the store answers too late to renew leases in time.
     is_store_slow: bool,
     reach_check: Option<ReachCheck>,
-    /// The last request that was sent before the machine's clock jumped.
+    /// The id of the last store request that was sent before the machine's clock jumped forwards.
+    /// The machine may have been frozen then, and another driver may have taken over. So only the
+    /// success of a later request proves that this driver still has the epoch.
     last_request_before_jump: RequestId,
 }
 
-/// Whether each group has a replica that is up and not stalled.
+/// The cached answer to the question whether each group has a replica on a node that is up and gets
+/// its renewals. Computing it takes a pass over all groups.
 #[derive(Clone, Copy, Debug)]
 struct ReachCheck {
     are_all_reached: bool,
-    /// The value of [`LeaseTable::rechecks`] at which that was found.
+    /// The value of [`LeaseTable::rechecks`] when the answer was computed. That counter grows when
+    /// leases, replicas or nodes change, which makes the answer outdated.
     rechecks: u64,
 }
 
 impl Leadership {
-    /// Begins with the leases that the driver has read in its own epoch.
+    /// Makes a driver active, with the `stored` leases that it has read after taking the epoch.
+    /// This begins its first term, and the wait for leases that the store may have lost.
     pub(crate) fn open(
         tenure: Tenure,
         own: OwnEpoch,
@@ -120,7 +147,7 @@ impl Leadership {
         step.update_timings(true);
         let unknown_for = step.unknown_leases_expire_in();
         let (ledger, time) = Ledger::open(own, lost, &stored, unknown_for, &mut step.environment());
-        let mut term = Self {
+        let mut leadership = Self {
             tenure,
             leases: LeaseTable::new(ledger, step.rules),
             writer: BatchWriter::default(),
@@ -136,23 +163,25 @@ impl Leadership {
             reach_check: None,
             last_request_before_jump: 0,
         };
-        term.moves.by_load = Balancer::new(*step.balance);
-        term.on_loaded(&stored, time, roster, step);
+        leadership.moves.by_load = Balancer::new(*step.balance);
+        leadership.on_loaded(&stored, time, roster, step);
         if step.unknown_leases.earlier_lease.is_some() {
             step.recorder.outages.record_earlier_generation(time.time());
         }
         step.recorder
             .outages
             .record_inherited_outage(&roster.assignments, time.time());
-        term
+        leadership
     }
 
-    /// Replaces the leases by those that a conflict in the driver's own epoch has shown.
+    /// Replaces the driver's leases by the `stored` ones, after a write has conflicted with an
+    /// unexpected batch although the driver still has the epoch.
     fn reload(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
-        // The epoch is unchanged, so only the known holders can have leases that the store has
-        // lost.
+        // The epoch is unchanged, so no other driver has granted leases. Only holders that this
+        // driver knows can have leases that the store has lost, and there is no need to wait for
+        // unknown ones.
         let time = self.leases.ledger.load(
             stored,
             WaitReason::UnexpectedLeases,
@@ -162,8 +191,8 @@ impl Leadership {
         self.on_loaded(stored, time, roster, step);
     }
 
-    /// Continues from the stored leases that the ledger has taken at `time`, and offers those that
-    /// are not accepted yet.
+    /// Updates the rest of the driver after the ledger has loaded the `stored` leases at `time`.
+    /// The leases that are not accepted yet are offered again.
     fn on_loaded(
         &mut self,
         stored: &StoreContents,
@@ -188,12 +217,13 @@ impl Leadership {
         self.leases.ledger.own().epoch
     }
 
-    /// Whether no lease may be published, because the store may have lost some.
+    /// Whether the driver is waiting for leases that the store may have lost. It publishes no new
+    /// lease meanwhile.
     pub(crate) fn is_waiting(&self) -> bool {
         self.leases.ledger.lost().wait.is_some()
     }
 
-    /// Why new leases wait, if they do.
+    /// Why new leases are held back, and for how long at most. `None` if they are not.
     pub(crate) fn lease_wait(&self, now: LocalTime) -> Option<LeaseWait> {
         let (reason, ends_at) = match &self.leases.ledger.lost().wait {
             Some(wait) => (wait.reason, wait.ends_at),
@@ -205,7 +235,9 @@ impl Leadership {
         })
     }
 
-    /// Calls the ledger, and records the start of a term.
+    /// Runs `call` on the ledger, which keeps the stored leases. If the call begins a new term, the
+    /// outage detector is told. It must know, because a lease that has lapsed across a change of
+    /// the term is stale, and its partition stays unserved even after a renewal.
     fn with_ledger<T>(
         &mut self,
         step: &mut Step<'_>,
@@ -219,7 +251,9 @@ impl Leadership {
         result
     }
 
-    /// Calls the detector with the time and with what the driver knows of the groups.
+    /// Runs `call` with three arguments: the outage detector, the present time, and a way to look
+    /// up why a group is not served. For example, the group has no replica that is up, or its offer
+    /// is unanswered.
     pub(crate) fn with_outages(
         &self,
         roster: &Roster,
@@ -238,8 +272,11 @@ impl Leadership {
         call(&mut step.recorder.outages, time, groups);
     }
 
-    // Ticks
+    // The periodic work: ticks and heartbeats.
 
+    /// Does the active driver's periodic work: repeats unanswered offers, chooses leases to move,
+    /// and writes a batch or else a heartbeat. From time to time it also has the store delete
+    /// batches and merge size records that are older than their retention time.
     pub(crate) fn on_tick(&mut self, roster: &mut Roster, step: &mut Step<'_>) {
         let (now, timings, epoch) = (step.now, step.timings, self.epoch());
         self.check_store_latency(step);
@@ -255,6 +292,9 @@ impl Leadership {
         self.leases.end_misplaced(step.limits.wave_moves, roster);
         self.moves.tick(time, is_slow, &self.leases, roster, step);
         let has_sent_batch = self.renew(time, roster, step);
+        // The driver has been unable to store a batch for two lease intervals. It stops its
+        // heartbeats, so that a standby takes over, which may have more success. See the test
+        // `driver_that_stores_heartbeats_but_no_batches_is_replaced`.
         if self.writer.is_stuck(now, &timings) {
             self.withheld_heartbeat_at = Some(now);
         } else if !has_sent_batch {
@@ -268,17 +308,20 @@ impl Leadership {
         }
     }
 
-    /// Sends a heartbeat if one is due.
     fn send_heartbeat(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) {
-        // Readers conclude from a heartbeat that all batches before its time are stored.
+        // A process that watches the store concludes from a heartbeat that all batches with earlier
+        // timestamps are already stored. That is not so while a batch is pending, or while a late
+        // copy of a refused batch can still be stored. The heartbeat then gets the timestamp of
+        // that batch instead of the present time. See the scenario `refused-batch-stored-later`.
         let time = self.writer.unstored_batch_time().unwrap_or(time);
         let reached_nodes = self.reach_to_report(roster, step);
         self.tenure
             .send_heartbeat(self.epoch(), time, reached_nodes, step);
     }
 
-    /// Handles a time for which the machine may have been frozen. Only a new write can show that no
-    /// other driver has taken over meanwhile, so a heartbeat is sent at once.
+    /// Handles a forward jump of the machine's clock by `length`. The machine may have been frozen
+    /// for that long. Only a new write can show that no other driver has taken over meanwhile, so a
+    /// heartbeat is sent at once.
     pub(crate) fn on_clock_jump(&mut self, length: Duration, roster: &Roster, step: &mut Step<'_>) {
         self.leases.ledger.add_unmeasured(length);
         self.last_request_before_jump = step.store.last_id();
@@ -286,27 +329,35 @@ impl Leadership {
         self.send_heartbeat(step.next_time(), roster, step);
     }
 
-    /// Judges the store by the replies to heartbeats and batches.
+    /// Updates `is_store_slow`. The store is slow if no request of about the last half lease
+    /// interval has succeeded, or if its replies are lost again and again.
     fn check_store_latency(&mut self, step: &mut Step<'_>) {
+        // A driver without standbys does not send a request at every tick. Its last successful
+        // request can therefore be older by `pause`, although the store is fast.
         let pause = step.heartbeat_interval().saturating_sub(step.timings.tick);
         let max_age = step.timings.due_within() + pause;
         let is_slow = !step.store.has_recent_success(step.now, max_age)
-            || self.wait_monitor.is_repeated(step.now, &step.timings);
+            || self.wait_monitor.has_repeated_gaps(step.now, &step.timings);
         if !step.trusts_store() && self.is_store_slow != is_slow {
             self.is_store_slow = is_slow;
             step.emit(DriverEvent::StoreSlow(is_slow));
         }
     }
 
-    /// The number of nodes that the driver reaches, if these are too few: some group has no replica
-    /// on a node that serves, and the cluster has more nodes. With a slow store, renewals reach no
-    /// node in time.
+    /// The number of nodes with which this driver has contact, if its next heartbeat should report
+    /// that number. A standby that has contact with more nodes then takes over. The result is 0 if
+    /// the store answers this driver too slowly.
+    ///
+    /// Returns `None` if a takeover is not wanted: the driver has no standby, has contact with all
+    /// nodes, or has contact with a working replica of each group.
     fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
         if !step.has_other_drivers() {
             return None;
         }
         let is_store_slow = self.is_store_slow;
         inject!(SlowDriverKept, let is_store_slow = false);
+        // The store answers this driver so late that renewals reach no node in time. A standby may
+        // have a faster link.
         if is_store_slow {
             return Some(0);
         }
@@ -325,10 +376,13 @@ impl Leadership {
         (!check.are_all_reached).then_some(reached)
     }
 
-    // Batches
+    // Planning the next batch, and sending it to the store.
 
-    /// Plans the next batch and sends it to the store. Returns false if there is nothing to write,
-    /// or if the previous write is pending or has just failed.
+    /// Plans the next batch and sends it to the store. Besides renewals, the batch has all grants,
+    /// publications and denials that are due.
+    ///
+    /// Returns false if there is nothing to write, or if the previous write is pending or has just
+    /// failed.
     fn renew(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) -> bool {
         let last_tick = self.tenure.last_tick.map_or(time, |tick| tick.time);
         self.are_grants_due |= last_tick == time;
@@ -336,7 +390,10 @@ impl Leadership {
             return false;
         }
         self.with_ledger(step, Ledger::check_epoch);
-        // Expired leases are not prolonged, so each of them needs a decision.
+        // The renewal is too late, for example because the driver was paused. An expired lease
+        // can't be prolonged, so even the leases that only needed a renewal must now be replaced
+        // one by one. See the test
+        // `leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders`.
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
         }
@@ -351,9 +408,12 @@ impl Leadership {
                     .record_done(node.id, time.passed_on_all_clocks(step.timings.max_skew));
             }
         });
-        // Only a stored batch ends the state in which the driver sends no heartbeats.
+        // A driver whose writes keep failing sends no heartbeats until it has stored a batch again.
+        // So it must keep trying, even if no lease needs a change.
         let is_retry = self.writer.is_stuck(step.now, &step.timings);
         inject!(FailedWriteNotRepeated, let is_retry = false);
+        // Changed timings take effect only when a batch has stored them in the key `lease/waits`.
+        // So a batch is written for that, even if no lease needs a change.
         let are_waits_due = !step.trusts_store() && step.in_force.is_write_due();
         let must_write = is_retry || are_waits_due || self.writer.is_loss_suspected;
         let are_grants_due = std::mem::take(&mut self.are_grants_due);
@@ -391,7 +451,7 @@ impl Leadership {
         {
             self.wait_monitor.report(wait, ledger.lost(), time, step);
         }
-        self.offers.is_full = plan.is_full;
+        self.offers.is_offer_limit_reached = plan.is_offer_limit_reached;
         self.without_candidate = plan.without_candidate;
         self.moves
             .stops
@@ -411,8 +471,11 @@ impl Leadership {
         true
     }
 
-    /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is
-    /// handled first.
+    /// Writes a batch now if there is something to write, instead of leaving that to the next tick.
+    ///
+    /// Does nothing if a tick is overdue, as after a pause of the driver. Expirations are counted
+    /// from the time of the last tick, so the leases in this batch would have too little time left.
+    /// The overdue tick writes the batch instead.
     pub(crate) fn renew_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if self
             .tenure
@@ -430,24 +493,28 @@ impl Leadership {
         self.renew_between_ticks(roster, step);
     }
 
-    /// Writes the requested denials before the next tick, if the rules say so.
+    /// In the model `ignite-3`, writes a batch at once if holders have asked that their leases are
+    /// not prolonged. Ignite does so too, although it writes all other changes only at ticks.
     fn write_denials(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if step.rules.writes_only_at_ticks && !self.moves.stops.is_empty() {
             self.renew(step.next_time(), roster, step);
         }
     }
 
-    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one
-    /// does that.
+    /// Publishes the accepted leases at once, if the driver has finished waiting for leases that
+    /// the store may have lost. If some offers are still unanswered, it does nothing, because the
+    /// driver writes a batch anyway when the last answer arrives.
     fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if !self.is_waiting() && self.offers.are_all_answered() {
             self.renew_between_ticks(roster, step);
         }
     }
 
-    // Replies of the store
+    // Handling the store's replies to heartbeats and batches.
 
-    /// Records that the store has committed the heartbeat or the batch of a request.
+    /// Records that the store has committed a heartbeat or a batch, which proves that the driver
+    /// had the epoch at that moment. If the previous committed write is so long ago that a standby
+    /// could have taken over in between, the ledger holds back new leases.
     pub(crate) fn confirm_epoch(
         &mut self,
         id: RequestId,
@@ -455,11 +522,15 @@ impl Leadership {
         step: &mut Step<'_>,
     ) {
         self.moves.record_store_call(confirmation.sent_at, step);
-        // A gap in which the driver has withheld its heartbeats does not show that replies are
-        // lost.
+        // A driver that can't store batches stops its heartbeats on purpose, and so causes an
+        // acknowledgement gap itself. That gap is not counted as a sign of lost replies. Otherwise
+        // the driver would report a slow store just when the store has recovered. See the test
+        // `withheld_heartbeats_do_not_count_as_lost_replies`.
         let previous = self.leases.ledger.lost().confirmation.sent_at;
         let was_silent = self.withheld_heartbeat_at >= Some(previous);
         let has_gap = self.with_ledger(step, |ledger, env| ledger.confirm_epoch(confirmation, env));
+        // After a jump of the machine's clock, the driver suspects that it was frozen and replaced.
+        // Only a write that was sent after the jump can end that suspicion.
         if id > self.last_request_before_jump {
             self.leases.ledger.clear_unmeasured();
         }
@@ -472,16 +543,21 @@ impl Leadership {
         }
     }
 
-    /// Notices a restore by the revision of a heartbeat. Otherwise a driver without leases to renew
-    /// would notice it only at its next grant, and would begin the wait for lost leases that late.
+    /// Checks the revision at which a heartbeat was stored, to notice that the store was restored
+    /// from a backup. Without this check, a driver that has no leases to renew would notice the
+    /// restore only at its next grant. That grant would then be delayed by the whole wait for
+    /// leases that the store may have lost.
     pub(crate) fn on_heartbeat_stored(&mut self, revision: Revision, sent_at: LocalTime) {
+        // The heartbeat was sent after the last batch was stored, but has no higher revision. So
+        // the revisions have gone back, and the next tick writes a batch to find out what is lost.
+        // See the test `revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal`.
         if sent_at > self.writer.stored_at && revision <= self.leases.ledger.revision() {
             self.writer.is_loss_suspected = true;
         }
     }
 
     /// Handles the final reply to a batch write. Returns the store's contents if the driver must
-    /// step down: they have another epoch, or lack committed batches.
+    /// step down, because the store has another epoch or has lost committed batches.
     pub(crate) fn on_write_reply(
         &mut self,
         write: &BatchWrite,
@@ -494,8 +570,10 @@ impl Leadership {
         let is_committed = self.with_ledger(step, |ledger, env| {
             ledger.on_write_reply(write, &reply, env)
         });
-        // A request to stop prolongation outlasts a refused write, because its node may repeat it
-        // only after the next batch. Ignite's driver makes a single attempt.
+        // `moves.stops` has the holders' requests not to prolong their leases. If the store has
+        // refused the batch that denies these leases, the requests are kept for the next batch,
+        // because a node might not repeat its request before then. The model `ignite-3` makes only
+        // one attempt. See the test `stop_request_is_kept_if_its_write_is_refused`.
         let is_refused = matches!(
             reply,
             StoreReply::Unavailable(_) | StoreReply::Unencodable(_)
@@ -516,17 +594,32 @@ impl Leadership {
             StoreReply::Conflict(stored)
                 if stored.revision < write.previous_revision || stored.loss.is_some() =>
             {
+                // The store has lost batches that it had committed, by a restore or because keys
+                // were deleted or damaged. See the test
+                // `revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal`.
                 return Some(stored);
             }
             StoreReply::Conflict(stored) => {
                 step.emit(DriverEvent::WriteConflict);
+                // Another driver has taken over, or the stored epoch was deleted. Either way, this
+                // driver must step down. See the test `deleted_epoch_interrupts_no_partition`.
                 if stored.epoch != write.epoch {
                     return Some(stored);
                 }
+                // The driver still has the epoch, but the store has a batch that it did not expect:
+                // one from another writer, or a late copy of a write that was refused. See the test
+                // `driver_adopts_the_stored_batch_after_a_conflict_and_grants_again`.
                 self.reload(&stored, roster, step);
             }
+            // The store is full or can't be reached, and has not stored the batch. The driver plans
+            // a new one after a pause. See the test
+            // `failed_writes_are_repeated_with_a_bounded_back_off`.
             StoreReply::Unavailable(reason) => step.emit(DriverEvent::WriteFailed(reason)),
             StoreReply::Unencodable(reason) => {
+                // The batch is too large for the store or for its format. The renewals must go on,
+                // so the writer makes the next write smaller, for example a delta instead of a
+                // snapshot. See the test
+                // `leases_without_room_for_a_snapshot_outlast_a_takeover_and_can_be_dropped`.
                 self.writer.on_too_large(write, step.now);
                 step.emit(DriverEvent::BatchTooLarge(reason));
             }
@@ -539,7 +632,8 @@ impl Leadership {
         None
     }
 
-    /// Offers the new leases of a committed batch.
+    /// Updates the driver's state after the store has committed a batch, and offers the newly
+    /// granted leases to their nodes.
     fn on_batch_stored(
         &mut self,
         write: &BatchWrite,
@@ -549,10 +643,12 @@ impl Leadership {
     ) {
         if let Some(waits) = write.waits {
             step.in_force.on_committed(waits, step.now);
-            // The next batch can follow within this step, and counts as one with the new lease
-            // interval.
+            // New timings may have taken effect with this commit. The next batch can follow within
+            // this step, and must already use the new lease interval.
             step.update_timings(true);
-            // New timings take several writes, and the settings can change during one.
+            // The stored timings can still differ from the settings, because a change takes several
+            // writes, or because an operator has changed the settings again. The next batch then
+            // follows at once, without waiting for a tick.
             self.writer.is_next_due |= step.in_force.is_write_due();
         }
         self.writer
@@ -567,16 +663,22 @@ impl Leadership {
             revision: self.leases.ledger.revision(),
             cause: write.cause,
         });
-        // The wait may have ended during this write, when no other could be sent.
+        // This batch has left out new leases, because the driver was waiting for leases that the
+        // store may have lost. If that wait has ended while the write was pending, the new leases
+        // can be published now.
         if plan.is_held_back {
             self.publish_after_wait(roster, step);
         }
     }
 
-    // Messages of nodes
+    // Handling the requests and reports of nodes.
 
+    /// Handles a holder's request not to prolong its lease. The next batch denies that lease.
     pub(crate) fn on_stop(&mut self, stop: StopProlongation, roster: &Roster, step: &mut Step<'_>) {
-        // A repeated request can arrive when the holder has got its new lease.
+        // A holder that names itself as the successor has a stale lease, and wants a new one. The
+        // outage detector is told that the group is not served, although its stored lease looks
+        // valid. A late request that refers to an earlier lease of the group does not count. See
+        // the test `stale_leases_are_replaced_and_recorded_as_an_outage`.
         let stored_start = self.leases.batch().get(stop.group).map(|row| row.start());
         let is_current = stop.start.is_none() || stop.start == stored_start;
         if is_current
@@ -591,7 +693,8 @@ impl Leadership {
         self.write_denials(roster, step);
     }
 
-    /// Handles the Done of a report. A handover may have waited for it.
+    /// Handles the Done in a node's report, which is its promise never to use its expired leases
+    /// again. A handover may have waited for that promise, so the next batch is written at once.
     pub(crate) fn on_done(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
         let Some(until) = report.done_until else {
             return;
@@ -602,12 +705,20 @@ impl Leadership {
         }
     }
 
-    /// Handles the leases of a report. They may end the wait.
+    /// Handles the part of a node's report that says which batch the node has, and whether it holds
+    /// leases that this batch lacks.
+    ///
+    /// While the driver waits for leases that the store may have lost, the report of a new batch
+    /// can end that wait early. The report of a lease that the batch lacks makes the wait longer,
+    /// or begins one.
     pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
         let was_waiting = self.is_waiting();
         let leases = &report.leases;
         let known_until = self.leases.ledger.lost().held_until;
         let is_first = self.with_ledger(step, |ledger, env| ledger.on_report(report, env));
+        // The node still holds leases that the stored batch lacks, so the driver must hold back new
+        // leases until those have expired. An event tells the operator why. See the test
+        // `lost_lease_that_a_node_reports_prolongs_the_wait`.
         if let Some(until) = leases.held_until.filter(|until| *until > report.sent)
             && self.leases.ledger.lost().held_until > known_until
             && let Some(node) = roster.up.name_of(report.node)
@@ -616,6 +727,10 @@ impl Leadership {
             let text = format!("{node} holds leases that are not stored, for {left_ms} ms more");
             step.emit(DriverEvent::UnstoredLeases(text));
         }
+        // This holder has just reported a batch that is newer than any that the store can have
+        // lost, so it won't use a lost lease. New leases that were delayed until this report are
+        // written at once, instead of at the next tick. See the test
+        // `after_a_short_pause_a_lease_is_replaced_when_its_holder_has_confirmed`.
         if is_first && self.delayed_until.is_some() {
             self.renew_soon(roster, step);
         } else if is_first && was_waiting {
@@ -623,8 +738,12 @@ impl Leadership {
         }
     }
 
-    /// The renewals of the steady leases. `None` if there are none, or if they have expired on some
-    /// clock.
+    /// Returns the common expiration of the leases, and since when they have been renewed without a
+    /// lapse. The driver compares a node's report with this, to find out whether renewals reach
+    /// that node.
+    ///
+    /// Returns `None` if there are no steady leases, or if they have already expired on some clock.
+    /// It is then not the node's fault if it reports expired leases.
     pub(crate) fn renewals(&self, time: HybridTimestamp, timings: &Timings) -> Option<Renewals> {
         let expiration = self.leases.batch().common_expiration();
         let since = self.renewed_since;

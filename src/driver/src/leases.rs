@@ -1,14 +1,20 @@
-//! [`LeaseTable`]: the groups that need a decision at the next tick.
+//! Sorts the stored leases by what the driver has to do with them, so that a tick need not look at
+//! all of them.
 //!
-//! A lease is **steady** if the only thing left to do is to prolong it together with the others: it
-//! is accepted, prolongable and on the common expiration, and its holder is up and still a
-//! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
-//! cost of a tick depends on the number of dirty leases only.
+//! A lease is **steady** if it only needs to be renewed together with the others: it is accepted
+//! and not denied, it has the *common expiration* that most leases of the batch share, and its
+//! holder is up and still a *candidate* (a node with a voting replica of the group). All other
+//! leases are **dirty**, and `renewal.rs` decides about each of them at every tick. So the cost of
+//! a tick depends only on the number of dirty leases.
 //!
-//! A lease is **misplaced** if its holder is up, but no longer has a replica of the group. When a
-//! node joins, that happens to a large part of all leases. As an exception, they count as steady
-//! until [their wave](LeaseTable::end_misplaced) begins. While all replicas of the group are down
-//! or stalled, the holder still counts as a candidate, because no node could take its lease.
+//! An accepted lease is **ending** if the driver lets it expire, because it is denied or its holder
+//! can't keep it. This is where a crash takes effect: when a node leaves the topology,
+//! [`LeaseTable::recheck_all`] finds that all its leases are ending.
+//!
+//! A lease is **misplaced** if its holder is up, but has lost its replica of the group. When a node
+//! joins, that happens to a large part of all leases. So that they don't all move at once, they
+//! count as steady until [their wave](LeaseTable::end_misplaced) begins. While all replicas of the
+//! group are down or stalled, the holder keeps the lease, because no node could take it.
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
@@ -22,28 +28,37 @@ use leasehold_metadata::records::request::BatchWrite;
 use crate::ledger::Ledger;
 use crate::roster::{Roster, candidates, is_candidate};
 
-/// The stored leases, and the groups to decide about.
+/// The stored leases, and the sets of groups that need a decision of the active driver.
+///
+/// The sets depend on the leases and on the [`Roster`]. After a change of either, call one of the
+/// `recheck` methods.
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
     pub ledger: Ledger,
-    /// Groups with a lease that is not steady.
+    /// The groups whose lease needs a decision at each tick, because renewing it with all others
+    /// is not enough. For example, the lease is still an offer, or its holder is down.
     pub dirty: GroupSet,
-    /// The dirty groups whose lease is accepted and [must end](Self::must_end).
+    /// The groups whose accepted lease is left to expire, because it is denied or its holder can't
+    /// keep it. All of them are also in `dirty`.
     pub ending: GroupSet,
-    /// The groups whose lease is misplaced, and waits for its wave.
+    /// The groups whose holder is up, but has lost its replica. Their leases are renewed until
+    /// [`end_misplaced`](Self::end_misplaced) moves them to `ending`, one wave at a time.
     pub misplaced: GroupSet,
-    /// Assigned groups without a lease that have a candidate.
+    /// The groups that have no lease, and have a replica on a node that is up. They are waiting
+    /// for a grant.
     pub ungranted: GroupSet,
-    /// Assigned groups without a lease and without a candidate. They need no decision until that
-    /// changes.
+    /// The groups that have no lease, and no voting replica on a node that is up. They need no
+    /// decision until such a node appears.
     pub without_candidate: GroupSet,
-    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new
-    /// table.
+    /// The groups that still exist, but whose lease this driver has removed because no node could
+    /// take it. The set tells them from the groups of a new table, which have no lease either.
     pub removed: GroupSet,
-    /// Number of times that groups were checked again, because leases, assignments or the topology
-    /// had changed.
+    /// Grows whenever groups are sorted into the sets again, after a change of the leases, the
+    /// replicas or the nodes. Other parts of the driver use it to see whether their cached results
+    /// are still valid.
     pub rechecks: u64,
-    /// Whether a holder that has lost its replica keeps its lease until a replica can take it.
+    /// Whether a holder that has lost its replica keeps its lease until a node with a replica can
+    /// serve the group. False in the model `ignite-3`.
     waits_for_successors: bool,
 }
 
@@ -66,8 +81,9 @@ impl LeaseTable {
         self.ledger.stored().batch()
     }
 
-    /// Checks the groups that a committed write has changed, or all if its encoding has chosen
-    /// another common expiration.
+    /// Updates `dirty` and the other sets for the groups that a committed write has changed. If the
+    /// stored batch has another common expiration than the planned one, because the encoder chose
+    /// differently, that affects every lease, and all groups are checked.
     pub(crate) fn recheck_written(&mut self, write: &BatchWrite, roster: &Roster) {
         let changed = &write.changed;
         let common = write.batch.common_expiration();
@@ -83,7 +99,8 @@ impl LeaseTable {
         }
     }
 
-    /// Assigns all groups to their sets, after a change of the topology or of all leases.
+    /// Rebuilds `dirty`, `ending` and the other sets from all groups. Call it when a node has come,
+    /// gone or changed its health, or when the leases were read from the store.
     pub(crate) fn recheck_all(&mut self, roster: &Roster) {
         self.rechecks += 1;
         let batch = self.batch();
@@ -120,7 +137,8 @@ impl LeaseTable {
         self.misplaced = misplaced;
     }
 
-    /// Assigns some groups to their sets, after a change of their leases or assignments.
+    /// Updates `dirty`, `ending` and the other sets for these groups, after their leases or their
+    /// replicas have changed.
     pub(crate) fn recheck(&mut self, groups: &[GroupId], roster: &Roster) {
         if groups.is_empty() {
             return;
@@ -149,10 +167,15 @@ impl LeaseTable {
         }
     }
 
-    /// Lets misplaced leases end, until `max_ending` leases are ending. A lease waits for a later
-    /// wave if no replica can serve at the moment, for example because its reports are overdue.
+    /// Stops renewing the next wave of leases whose holder has lost its replica, so that other
+    /// nodes get them. It moves groups from `misplaced` to `ending`, until `ending` has
+    /// `max_ending` groups in all.
     pub(crate) fn end_misplaced(&mut self, max_ending: usize, roster: &Roster) {
         let room = max_ending.saturating_sub(self.ending.len());
+        // If no replica can serve at the moment, for example because the node that has just joined
+        // is silent, the lease waits for a later wave. Otherwise it would be taken from a working
+        // holder, and nobody would serve the group. See the test
+        // `no_further_wave_goes_to_a_silent_node`.
         let may_end = |group: &GroupId| {
             !self.waits_for_successors
                 || roster
@@ -168,16 +191,19 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a group without a lease may have had one. The store does not say which leases an
-    /// earlier driver has removed. But first leases are granted in ascending order, so a table is
-    /// not new if it or a later table has a lease.
+    /// Guesses whether a group without a lease has had one before, as opposed to belonging to a new
+    /// table.
+    ///
+    /// The store does not say which leases an earlier driver has removed. But tables get their
+    /// first leases in the order of their ids. So a table counts as old if it has any lease, or if
+    /// a table with a higher id has one.
     pub(crate) fn may_have_had_lease(&self, group: GroupId) -> bool {
         let first = ObjectId::from(group).first_group();
         let next = self.batch().rows().iter_from_group(first).next();
         self.removed.contains(&group) || next.is_some_and(|row| row.group().kind() == group.kind())
     }
 
-    /// The leases of a table or zone.
+    /// The stored leases of one table or distribution zone.
     pub(crate) fn rows_of(&self, table: ObjectId) -> impl Iterator<Item = &Row> {
         self.batch()
             .rows()
@@ -185,19 +211,21 @@ impl LeaseTable {
             .take_while(move |row| ObjectId::from(row.group()) == table)
     }
 
-    /// Makes all leases dirty.
+    /// Makes the next batch treat all leases as dirty. Call it when the common expiration has
+    /// passed, for example during a pause of the driver: expired leases can't be renewed, so each
+    /// has to be replaced.
     pub(crate) fn mark_all_dirty(&mut self) {
         self.dirty = self.batch().rows().iter().map(Row::group).collect();
     }
 
-    /// Number of steady leases.
+    /// The number of leases that only need to be renewed, which is all but the dirty ones.
     pub(crate) fn steady_count(&self) -> usize {
         self.batch().len() - self.dirty.len()
     }
 
     fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> LeaseState {
         if !row.is_accepted() {
-            return LeaseState::Unsettled;
+            return LeaseState::NotYetSteady;
         }
         if !row.is_prolongable() {
             return LeaseState::Ending;
@@ -208,9 +236,12 @@ impl LeaseTable {
             return if is_on_common {
                 LeaseState::Steady
             } else {
-                LeaseState::Unsettled
+                LeaseState::NotYetSteady
             };
         }
+        // The holder should not keep the lease. If it is healthy and has only lost its replica, the
+        // lease is still renewed, so that not all such leases move at once. That lasts until
+        // `end_misplaced` puts the group into `ending`.
         let can_wait = is_on_common
             && holder == HolderState::Up
             && roster.assignments.contains_key(&row.group());
@@ -221,13 +252,14 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a lease must end, because it is denied or its holder is no candidate.
+    /// Whether a lease must not be renewed, because it is denied or its holder [may not keep
+    /// it](Self::is_holder_candidate).
     pub(crate) fn must_end(&self, row: &Row, roster: &Roster) -> bool {
         !row.is_prolongable() || !self.is_holder_candidate(row, roster)
     }
 
-    /// Whether all leases in `ending` are still ending. Debug builds assert it, to find a change of
-    /// the roster after which the leases were not checked again.
+    /// Whether each lease in the set `ending` still has a reason to end. Debug builds assert this,
+    /// to catch code that changes the roster and forgets to check the leases again.
     pub(crate) fn is_ending_current(&self, roster: &Roster) -> bool {
         self.ending.iter().all(|group| {
             self.batch()
@@ -236,14 +268,14 @@ impl LeaseTable {
         })
     }
 
-    /// Id of a lease's holder.
     pub(crate) fn holder(&self, row: &Row) -> NodeId {
         self.batch().holder_id(row)
     }
 
-    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node
-    /// is one only if no other candidate could serve. A node without a replica is one only if all
-    /// candidates are down or stalled.
+    /// Whether the holder of a lease may keep it. Normally the holder must be up, must not have
+    /// restarted since the grant, must have a voting replica of the group, and must not be stalled
+    /// (up, but not serving). The last two conditions are waived while no other node could take the
+    /// lease.
     pub(crate) fn is_holder_candidate(&self, row: &Row, roster: &Roster) -> bool {
         self.is_candidate_in_state(row, self.holder_state(row.holder(), roster), roster)
     }
@@ -252,8 +284,14 @@ impl LeaseTable {
         let (_, name) = self.batch().dictionary().node(row.holder());
         let is_kept = |assignment| {
             if is_candidate(name, assignment, &roster.topology) {
+                // A stalled holder (up, but not serving) loses its lease only if another replica
+                // would serve it. If all replicas have the same fault, moving the lease gains
+                // nothing. See the test `no_lease_moves_if_all_services_are_down`.
                 holder == HolderState::Up || !roster.has_serving_candidate(assignment)
             } else {
+                // The holder has lost its replica. If all new replicas are down or stalled, it
+                // keeps the lease, because the group would otherwise be unserved. See the test
+                // `misplaced_leases_stay_until_a_replica_can_take_them`.
                 self.waits_for_successors
                     && holder == HolderState::Up
                     && row.is_accepted()
@@ -263,7 +301,8 @@ impl LeaseTable {
         holder != HolderState::Gone && roster.assignments.get(&row.group()).is_some_and(is_kept)
     }
 
-    /// The state of each node of the dictionary.
+    /// The state of each holder in the stored batch, at the index that [`Row::holder`] returns.
+    /// This saves a look-up by name for each lease.
     fn holder_states(&self, roster: &Roster) -> Vec<HolderState> {
         let holders = 0..self.batch().dictionary().nodes().len() as u32;
         holders
@@ -277,6 +316,8 @@ impl LeaseTable {
             return HolderState::Gone;
         };
         inject!(ProlongForRestartedNode, let current = id);
+        // A node that has restarted has a new id, and never serves the leases of its old one.
+        // Renewing those would leave their groups unserved for ever.
         if current != id {
             HolderState::Gone
         } else if roster.health.is_stalled(id) {
@@ -287,27 +328,34 @@ impl LeaseTable {
     }
 }
 
-/// The sets of a [`LeaseTable`] to which a lease belongs.
+/// Says whether a stored lease belongs into the sets `dirty`, `ending` or `misplaced` of a
+/// [`LeaseTable`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LeaseState {
+    /// The lease only needs to be renewed with all others.
     Steady,
+    /// The holder is up but has lost its replica. Such leases move in waves, and each is renewed
+    /// until it is its turn.
     Misplaced,
-    /// The lease is not accepted yet, or is not on the common expiration yet.
-    Unsettled,
+    /// The lease is still an offer, or has an expiration of its own instead of the common one of
+    /// the batch.
+    NotYetSteady,
+    /// The lease is accepted, but is left to expire.
     Ending,
 }
 
 impl LeaseState {
     fn is_dirty(self) -> bool {
-        matches!(self, Self::Unsettled | Self::Ending)
+        matches!(self, Self::NotYetSteady | Self::Ending)
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum HolderState {
     Up,
+    /// The node is up but does not serve, because renewals don't reach it or its service is down.
     Stalled,
-    /// The node is down, or has restarted.
+    /// The node is down, is stopping, has restarted, or is excluded because its clock is fast.
     Gone,
 }
 

@@ -1,4 +1,9 @@
-//! Inputs and outputs of a placement driver.
+//! The inputs and outputs of a [`PlacementDriver`](crate::placement::PlacementDriver). It does no
+//! I/O, so each step in the life of a lease appears here as a value. A tick makes the driver output
+//! a store request with new leases. The store's reply makes it output offers, and the answers of
+//! the nodes lead to the request that publishes the leases.
+//!
+//! [`DriverEvent`] lists what the driver reports about its work, for logs and metrics.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,60 +30,70 @@ pub use crate::ledger::lost::WaitReason;
 pub struct ClockReadings {
     /// The driver's reading of cluster time. It may step forwards and backwards.
     pub physical: ClusterTime,
-    /// The monotonic clock.
+    /// The monotonic clock, which measures time-outs and waits.
     pub monotonic: LocalTime,
 }
 
-/// Input of a driver. Large and rare ones are boxed, because queues move each input several times.
+/// Something that has happened, and that a placement driver must handle. The topology is boxed to
+/// keep this type small, because each input is moved through several queues.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The driver's process has started. The driver reads the store.
     Start,
-    /// A tick, every `tick`. The driver plans and writes the next batch.
+    /// The tick interval has passed. The active driver writes the next batch if one is due, and a
+    /// standby checks whether it must take over.
     Tick,
     /// The machine's clock has jumped ahead by this time, so the machine may have been frozen.
     ClockJumped(Duration),
     /// The nodes that are up have changed.
     Topology(Box<Topology>),
-    /// Assignments have changed. `None` for a removed group.
+    /// These groups are new or have other replicas. The assignment is `None` for a group that was
+    /// removed.
     Assignments(Vec<(GroupId, Option<Assignment>)>),
     /// The store's reply to an [`Output::Store`] request.
     Reply(RequestId, StoreReply),
     /// The store's watch has delivered a new epoch or heartbeat.
     Observed {
-        /// Revision of the new epoch.
+        /// The revision of the new epoch, if a driver has taken over.
         epoch: Option<Revision>,
         /// Revision of the active driver's new heartbeat.
         heartbeat: Option<Revision>,
-        /// Number of nodes that the active driver reaches, if its heartbeat says that these are
-        /// too few.
+        /// The number of nodes with which the active driver has contact. Its heartbeat only has
+        /// this number if it is too low to keep all groups served, so that a standby can take
+        /// over.
         reached_nodes: Option<u32>,
-        /// The stored waits, if the watch has seen them.
+        /// Set if the active driver has just stored its lease interval, maximum skew and takeover
+        /// time. A standby needs them to know how long it must wait when it takes over.
         waits: Option<Waits>,
     },
-    /// The store's watch has delivered the deletion or the damage of keys of the leases.
+    /// The store's watch shows that keys with lease data were deleted or damaged. The active driver
+    /// then writes a snapshot.
     KeysDeleted,
-    /// The nodes that are draining have changed. They keep only the leases that no other node can
-    /// take.
+    /// The new set of all nodes that are being drained. Such a node keeps only the leases that no
+    /// other node can take.
     Draining(BTreeSet<NodeName>),
     /// A node's answers to offered leases.
     Answers(Vec<LeaseGrantedResponse>),
-    /// A node's answer to [`Output::Prepare`].
+    /// A node answers an [`Output::Prepare`]: it is ready to take these leases in a handover.
     Ready(Ready),
     /// A holder requests that its lease is not prolonged.
     StopProlongation(StopProlongation),
-    /// Load of a node's leases in the last window.
+    /// A node reports the recent load of its partitions, for balancing by load.
     Load(LoadReport),
-    /// A node's clock, and the last offer that reached it.
+    /// A node's regular report. The driver learns from it whether the node's clock is right, and
+    /// whether offers and renewals reach the node.
     NodeReport(NodeReport),
-    /// The service of a node is down (true), or healthy again.
+    /// A node reports that the application behind it fails its health checks (true), or passes them
+    /// again (false).
     ServiceDown(NodeId, bool),
-    /// Change the preferred storage format, and write a snapshot at the next tick.
+    /// Sets the format and the layout in which the driver stores batches. The active driver writes
+    /// a snapshot at the next tick, even if the values are unchanged.
     SetStorageFormat(StorageFormat),
 }
 
 impl Input {
-    /// The inputs for a revision that the store's watch has delivered.
+    /// Translates a change that the store's watch has delivered into inputs for the driver: an
+    /// [`Input::Observed`], and an [`Input::KeysDeleted`] if keys were deleted or damaged.
     pub fn from_watch(event: &WatchedRevision) -> impl Iterator<Item = Self> + use<> {
         let observed = Self::Observed {
             epoch: event.is_new_epoch.then_some(event.revision),
@@ -92,14 +107,14 @@ impl Input {
     }
 }
 
-/// Output of a driver.
+/// Something that the caller must do for a placement driver, which does no I/O itself.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a request to the store. Its reply is [`Input::Reply`].
     Store(RequestId, StoreRequest),
     /// Offer leases to the node with this id.
     Offers(NodeId, Vec<LeaseGranted>),
-    /// Prepare the node with this id for the leases that it gets next.
+    /// Ask the node with this id to get ready for leases that will be handed over to it.
     Prepare(NodeId, Prepare),
     /// Record an event in logs and metrics.
     Event(DriverEvent),
@@ -108,102 +123,119 @@ pub enum Output {
 /// Identifies a store request and its reply. A repeated request has the same id.
 pub type RequestId = u64;
 
-/// An event for logs and metrics.
+/// Something that a driver has done or noticed, for logs and metrics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DriverEvent {
-    /// This driver became active.
+    /// This driver has taken over and has read the stored leases. From now on it renews them.
     Active {
-        /// Its epoch.
+        /// The epoch that the driver has taken, which is the revision of its takeover.
         epoch: Revision,
     },
-    /// This driver is no longer active.
+    /// This driver has stopped renewing leases, because it has lost the epoch, must read the leases
+    /// again, or halts.
     SteppedDown,
-    /// A batch was stored.
+    /// The store has committed a batch of this driver, which can now be sent to the nodes.
     BatchStored {
-        /// Its revision.
+        /// The revision at which the store has committed the batch.
         revision: Revision,
-        /// Reasons for the write.
+        /// Why the batch was written: whether it renews leases, and how many it grants, publishes
+        /// or ends.
         cause: WriteCause,
     },
     /// An outage has begun or changed, or it has ended and is stored.
     Outage(Arc<OutageRecord>),
-    /// A batch was not stored, because another one had been stored before.
+    /// A batch was not stored, because the store has another epoch or another previous batch than
+    /// the driver expected.
     WriteConflict,
     /// A batch may or may not have been stored. Contains the reason.
     WriteUnknown(String),
-    /// The store has refused a batch, or one copy of it. Contains the reason.
+    /// The store has refused to write a batch, for example because it is full. If the request was
+    /// sent several times, another copy may still succeed. Contains the reason.
     WriteFailed(String),
-    /// A batch was not stored, because it is too large for the store or its format. The driver
-    /// tries a smaller form.
+    /// A batch was not stored, because it is too large for the store or for its format. The driver
+    /// makes the next write smaller, for example a delta instead of a snapshot. Contains the
+    /// reason.
     BatchTooLarge(String),
-    /// This number of leases begins to move, for balance or because their holders are draining.
+    /// The driver has begun to move this many leases, for balance or because their holders are
+    /// draining.
     Rebalancing(usize),
-    /// For a minute the store has been too slow for leases to move for balance.
+    /// Balancing has moved no leases for a minute, because the store is so slow that each move
+    /// would leave its partition unserved for too long.
     BalancingPaused,
-    /// A node declined a lease and named the group's leader.
+    /// A node has declined the offer for this group, and has named the leader of the group's
+    /// replicas as a better holder.
     Redirected(GroupId),
     /// A node's clock differs from the driver's by more than the maximum skew.
     WrongClock {
-        /// The node.
+        /// The node with the wrong clock. It gets no new leases until its clock is right.
         node: NodeName,
-        /// The difference. Negative if the node's clock is slow.
+        /// How far the node's clock is ahead of the driver's. Negative if it is behind.
         ahead: SignedDuration,
     },
-    /// A node's clock is correct again.
+    /// A node that was reported with [`Self::WrongClock`] is within the maximum skew again, and can
+    /// get new leases.
     ClockCorrected(NodeName),
     /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases
     /// go to other replicas.
     Stalled(NodeName),
-    /// A stalled node gets its renewals in time again.
+    /// A node that was reported with [`Self::Stalled`] gets its renewals in time again.
     Resumed(NodeName),
-    /// The service of a node is down (true), or healthy again.
+    /// The application behind a node fails its health checks (true), or passes them again (false).
+    /// While it fails them, the node's leases go to other replicas.
     ServiceDown(NodeName, bool),
-    /// The store has lost writes that it had acknowledged. Contains the evidence.
+    /// The store has lost writes that it had acknowledged. The text says what is missing.
     StateLost(String),
     /// A node holds leases that the stored batch lacks. Either the store has lost writes, or a
-    /// driver whose clock went back has shortened these leases. Contains the node's report.
+    /// driver whose clock went back has shortened these leases. The text names the node, and says
+    /// how long its leases still last.
     UnstoredLeases(String),
-    /// The stored epoch, heartbeat or waits are damaged. The active driver writes them again.
+    /// One of the keys with the epoch, the heartbeat or the stored timings is damaged. The active
+    /// driver writes it again. Contains a description of the damage.
     Damaged(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.
     RecordRestored,
-    /// The store has lost commands, and has accepted others since. The lost ones are no longer in
-    /// effect.
+    /// The store has lost changes of the cluster record, such as a new table, and has accepted
+    /// other changes since. The lost changes are not restored, so an operator has to repeat those
+    /// commands.
     CommandsLost,
     /// The stored cluster record can't be decoded. Contains the reason.
     RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForLostLeases(LeaseWait),
-    /// The store answers the active driver too late to renew leases in time (true), or in time
-    /// again.
+    /// With true: the store has begun to answer the active driver too late to renew leases in time.
+    /// With false: the store is fast enough again.
     StoreSlow(bool),
-    /// A store call has taken half of the takeover time or more.
+    /// A warning that a store call has taken half of the takeover time or more. On such a slow
+    /// store, heartbeats can arrive so late that a standby replaces a healthy driver.
     LatencyNearTakeover {
-        /// Its duration.
+        /// The time from the first sending of the request until its reply.
         latency: Duration,
-        /// The takeover time.
+        /// The present takeover time, which should be more than twice the latency.
         takeover: Duration,
     },
-    /// The driver has taken the epoch, but stays a standby, because its clock is behind the stored
-    /// leases by this time.
+    /// The driver has taken the epoch, but has become a standby again, because its clock is behind
+    /// the timestamps in the store by this duration. It tries again after the takeover time.
     ClockBehindLeases(Duration),
-    /// This standby replaces the active driver, because it reaches more nodes.
+    /// This standby replaces the active driver, because it has contact with more nodes.
     ReachesMoreNodes {
-        /// Number of nodes that this driver reaches.
+        /// The number of nodes whose reports have recently arrived at this standby.
         own: u32,
-        /// Number of nodes that the active driver reaches.
+        /// The number of nodes whose reports arrive at the active driver, according to its
+        /// heartbeat. It is 0 if the store answers that driver too slowly.
         active: u32,
     },
-    /// The stored leases are unreadable, and the driver has stopped. Contains the reason.
+    /// The driver has stopped for good, because the stored leases are unreadable or the store
+    /// belongs to another cluster. Contains the reason.
     Halted(String),
 }
 
-/// Why new leases wait, and for how long.
+/// Why the driver holds back new leases, and for how long. It does so while nodes may hold leases
+/// that the store has lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseWait {
     /// Why the driver suspects that the store has lost leases.
     pub reason: WaitReason,
-    /// The longest time that the driver still waits unless it is disturbed again.
+    /// How much longer the wait lasts at most, unless another fault extends it.
     pub remaining: Duration,
 }
 

@@ -1,7 +1,11 @@
-//! The placement driver: a state machine that turns inputs into store requests and offers.
+//! The placement driver is the part of a driver process that decides about leases. It is a state
+//! machine that turns ticks, replies of the store and messages of nodes into store requests and
+//! offers. It knows nothing of connections, which [`Driver`](crate::Driver) adds.
 //!
-//! Its state is split by lifetime. A `Step` lasts for one input, and a `Leadership` while the
-//! driver is active. The other parts last as long as the process.
+//! This file owns the state, answers questions about it, and passes each input to the part that
+//! handles it. The state is split by lifetime. A `Step` lasts for one input, and a `Leadership`
+//! while the driver is active. The other parts last as long as the process, for example the
+//! `Roster`, which knows the nodes and their replicas.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold_metadata::catalog::timings::{ReplacedTimings, Timings};
-use leasehold_metadata::outages::{DriverState, OutageDetector};
+use leasehold_metadata::outages::{DriverActivity, OutageDetector};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
@@ -41,41 +45,54 @@ use crate::takeover::ReachReport;
 /// default, because the safety rules depend on these values.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementConfig {
-    /// The timings of the lease protocol. They must be valid.
+    /// The timings of the lease protocol. They must pass [`Timings::validate`], because the driver
+    /// does not check them.
     pub timings: Timings,
     /// The rules of the cluster's model. They decide whether the driver waits for leases that the
     /// store may have lost.
     pub rules: Rules,
-    /// Which leases move for balance.
+    /// Whether leases are balanced by count, by load or not at all, and the limits for moving
+    /// them.
     pub balance: BalanceConfig,
-    /// How long history is kept.
+    /// How long old batches and size records stay in the store before the driver deletes or merges
+    /// them.
     pub retention: RetentionConfig,
     /// How many leases are offered and moved at a time, and how many outages are kept.
     pub limits: FixedLimits,
-    /// Time until a silent node leaves the topology. The timelines of outages name it.
+    /// How long a node must be silent before it counts as down. The caller detects silent nodes,
+    /// and reports them with [`Input::Topology`]. The placement driver only uses this time to
+    /// explain outages, and to estimate when a node that has announced its stop is gone.
     pub detection: Duration,
     /// Number of nodes in the cluster record, whether they are up or not.
     pub nodes: usize,
-    /// Whether other drivers may use the store.
+    /// Whether the cluster has other drivers on the same store. If so, this driver sends frequent
+    /// heartbeats, and holds back new leases whenever another driver could have taken over
+    /// unnoticed.
     pub has_other_drivers: bool,
-    /// The longest lease interval of an earlier generation whose leases may still be valid.
+    /// The longest lease interval of the cluster's previous generation, while nodes can still hold
+    /// leases from it. A driver that becomes active waits until those leases have expired.
     pub earlier_lease: Option<Duration>,
-    /// The longer timings that the cluster record has kept.
+    /// The previous lease interval and maximum skew, if one of them was lowered and leases with
+    /// the old values may still be valid. They come from the cluster record.
     pub replaced_timings: Option<ReplacedTimings>,
 }
 
-/// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
+/// The state machine that grants, renews and moves leases. Several placement drivers can share one
+/// store, which accepts the writes of only one of them at a time.
 ///
-/// The owner passes each input to [`step`](Self::step) and carries out the outputs.
-/// tests/driver/harness.rs shows how.
+/// The caller passes each input to [`step`](Self::step) and carries out the outputs.
+/// `tests/driver/harness.rs` shows how.
 #[derive(Debug)]
 pub struct PlacementDriver {
+    /// The timings that apply at the moment. After an operator has changed the timings, these
+    /// differ from the ones in `config` for some time.
     in_force: TimingsInForce,
     config: PlacementConfig,
     format: StorageFormat,
     /// Whether the cluster has not run before, so that no node can hold a lease.
     is_new_cluster: bool,
-    /// The clocks at the last step.
+    /// The clock readings of the last step. Methods that are called between two steps use them as
+    /// the present time.
     clocks: ClockReadings,
     clock: HybridClock,
     election: Election,
@@ -104,24 +121,27 @@ impl PlacementDriver {
         driver
     }
 
-    /// Sets the assignments of all groups. Call it before [`Input::Start`].
+    /// Sets which nodes have a replica of each group. Call it before [`Input::Start`]. Later
+    /// changes are passed as [`Input::Assignments`].
     pub fn set_assignments(&mut self, assignments: Arc<Assignments>) {
         self.roster.assignments = assignments;
     }
 
-    /// The replicas of all groups, as far as the driver has applied their changes.
+    /// The replicas of all groups. After a change of the nodes, some groups can still have their
+    /// old replicas here, because the new ones are computed over several steps.
     pub(crate) fn assignments(&self) -> &Assignments {
         &self.roster.assignments
     }
 
-    /// Sets whether more changes of replicas will follow. Meanwhile no move begins for a drain or
-    /// for even shares.
+    /// Sets whether the driver is still computing new replicas for some groups. Until it has
+    /// finished, it starts no moves of leases for a drain or for balance by count.
     pub(crate) fn set_replica_scan_running(&mut self, is_running: bool) {
         self.roster.has_outdated_replicas = is_running;
     }
 
-    /// Changes the settings, in any role. An active driver takes the timings when it has stored a
-    /// batch for them.
+    /// Changes the settings, whether the driver is active or not. An active driver first stores new
+    /// timings with a batch, and only then uses them. So a driver that takes over later knows how
+    /// long the existing leases can last.
     pub fn reconfigure(&mut self, config: PlacementConfig) {
         let is_balance_changed = config.balance != self.config.balance;
         self.config = config;
@@ -139,13 +159,17 @@ impl PlacementDriver {
         self.recorder.retention.config = self.config.retention;
     }
 
-    /// The timings in force. After a change they differ from the settings for some time. Ticks must
-    /// follow these.
+    /// The timings that the driver uses at the moment. After [`reconfigure`](Self::reconfigure), it
+    /// can take some time until they equal the new settings. The caller must pass [`Input::Tick`]
+    /// at the tick interval of these timings.
     pub fn timings(&self) -> Timings {
         self.in_force.timings(self.role().is_active())
     }
 
-    /// See [`TimingsInForce::tolerated_lag`].
+    /// The largest lag of the driver's clock that is harmless, for example after its machine was
+    /// frozen. With a larger lag, the driver distrusts its clock. The value is the maximum skew.
+    /// While that setting is being changed, it is the smaller of the driver's own value and the
+    /// stored one.
     pub(crate) fn tolerated_lag(&self) -> Duration {
         self.in_force.tolerated_lag()
     }
@@ -155,39 +179,44 @@ impl PlacementDriver {
         self.in_force.tick_interval()
     }
 
-    /// The longest lease interval that a valid lease can have.
+    /// The longest lease interval that a valid lease can have. After the interval was shortened,
+    /// this stays the old value until the old leases have expired.
     pub fn longest_lease(&self) -> Duration {
         self.in_force.waits().lease_interval
     }
 
-    /// Sets whether the cluster has not run before. That ends when this driver becomes active.
+    /// Sets whether the cluster has never had an active driver. The flag is cleared when this
+    /// driver becomes active.
     pub(crate) fn set_new_cluster(&mut self, is_new: bool) {
         self.is_new_cluster = is_new;
     }
 
-    /// See [`Driver::distrust_until`](crate::Driver::distrust_until).
+    /// Forbids moving leases to `node` for an even number of leases per node, until `time`. This is
+    /// for a node that has failed lately.
     pub(crate) fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
         self.roster.health.distrust_until(node, time);
     }
 
-    /// Lets the first takeover skip the wait for heartbeats.
+    /// Lets this driver take over without first waiting for the previous driver's heartbeats to
+    /// time out. It applies only to the first attempt.
     pub(crate) fn take_over_at_once(&mut self) {
         self.election.takeover.has_previous_ended = true;
     }
 
-    /// Sets the number by which this driver tells its takeovers from those of others.
+    /// Sets a number that is unique to this process. It is stored with each takeover, so that the
+    /// driver can tell its own takeover from that of another driver in the same millisecond.
     pub fn set_nonce(&mut self, nonce: NonZeroU64) {
         self.election.takeover.nonce = self.config.has_other_drivers.then_some(nonce);
     }
 
-    /// Sets whether the driver may become active, which it must not with a wrong clock. An active
-    /// driver stays so.
+    /// Allows or forbids the driver to become active. The caller must forbid it while the driver's
+    /// clock is wrong. This has no effect on a driver that is already active.
     pub fn set_may_take_over(&mut self, may_take_over: bool) {
         self.election.takeover.is_allowed = may_take_over;
     }
 
-    /// While the driver is active: its term, and the stored leases with their revision and their
-    /// time.
+    /// Returns the driver's term, and the revision, the timestamp and the leases of the last stored
+    /// batch. `None` unless the driver is active.
     pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
         let ledger = &self.election.leadership()?.leases.ledger;
         let term = ledger.lost().term;
@@ -195,7 +224,8 @@ impl PlacementDriver {
         Some((term, ledger.revision(), time, ledger.stored().batch()))
     }
 
-    /// Records that a node is up which sends no [`NodeReport`].
+    /// Records a node's heartbeat that can't be handled as a full [`NodeReport`], because the
+    /// driver is not sure of its own clock. The node counts as reachable and healthy.
     pub(crate) fn record_heartbeat(&mut self, node: NodeId, leases: &AppliedLeases) {
         self.recorder
             .outages
@@ -206,28 +236,40 @@ impl PlacementDriver {
             .record_progress(node, Some(true), self.clocks.monotonic);
     }
 
-    /// Records the leases of a node whose round trip is too long to know the time. Only expired
-    /// ones count.
+    /// Handles the heartbeat of a node that does not know cluster time, because its messages take
+    /// too long for it to measure the driver's clock.
+    ///
+    /// If the node's leases have expired on the driver's clock, the driver records that renewals
+    /// don't reach the node. If they are still valid, it records nothing, because a node that
+    /// doesn't know the time can't serve them anyway.
     pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
         let time = self.clock.peek(self.clocks.physical);
         let renewals = self
             .election
             .leadership()
             .and_then(|leadership| leadership.renewals(time, &self.timings()));
-        if has_valid_leases(leases, time, renewals, &longest(&self.in_force)) == Some(false) {
+        if has_valid_leases(
+            leases,
+            time,
+            renewals,
+            &timings_with_longest_lease(&self.in_force),
+        ) == Some(false)
+        {
             self.roster
                 .health
                 .record_progress(node, Some(false), self.clocks.monotonic);
         }
     }
 
-    /// Whether a node is up, and has reported that its service is down.
+    /// Whether a node is up, but has reported that the application behind it fails its health
+    /// checks.
     pub(crate) fn is_service_down(&self, node: NodeId) -> bool {
         self.roster.health.is_service_down(node)
     }
 
-    /// Whether a node can take leases: it is up, is not draining, and neither its clock, its
-    /// connection nor its service keeps it from serving. A standby knows that too.
+    /// Whether a node can take leases: it is up and not draining, its clock is right, the driver's
+    /// messages reach it, and the application behind it passes its health checks. A standby can
+    /// answer this too.
     pub fn can_take_leases(&self, node: &str) -> bool {
         self.roster.can_take_leases(node)
     }
@@ -243,12 +285,13 @@ impl PlacementDriver {
         }
     }
 
-    /// The driver's role.
+    /// Whether the driver is active, a standby, or between these roles.
     pub fn role(&self) -> Role {
         self.election.role()
     }
 
-    /// Number of assigned groups without a candidate at the last tick.
+    /// The number of groups for which no node could take a lease at the last tick, for example
+    /// because all their replicas are down. It is 0 unless the driver is active.
     pub fn groups_without_candidate(&self) -> usize {
         self.election
             .leadership()
@@ -263,8 +306,9 @@ impl PlacementDriver {
             .map_or(&[], |leadership| leadership.moves.by_share.kept_by(node))
     }
 
-    /// Time until leases move for even shares to a node that has returned. Only the active driver
-    /// knows it.
+    /// How much longer the driver waits before it moves leases back to a node that has returned
+    /// after a failure or a stop. This only concerns moves for an even number of leases per node.
+    /// `None` if there is no such delay, or if this driver is not active.
     pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
         let trusted_at = self.roster.health.trusted_at(node, &self.timings());
@@ -279,12 +323,15 @@ impl PlacementDriver {
             .is_some_and(|leadership| !leadership.is_waiting())
     }
 
-    /// Whether all leases of these timings have expired. Only the active driver can know that.
+    /// Whether all leases have expired that were granted or renewed with the `replaced` timings,
+    /// which an operator has lowered since. The cluster record then no longer needs to list those
+    /// timings. It is false unless the driver is active.
     pub(crate) fn has_outlasted(&self, replaced: ReplacedTimings) -> bool {
         self.knows_all_leases() && self.in_force.has_outlasted(replaced)
     }
 
-    /// Whether the active driver has stored no write since its machine may have been frozen.
+    /// Whether the driver is active, suspects that its machine was frozen, and has not stored a
+    /// write since. Its clock may then be behind, and another driver may have replaced it.
     pub(crate) fn has_unmeasured_time(&self) -> bool {
         self.election
             .leadership()
@@ -303,16 +350,19 @@ impl PlacementDriver {
             && lost.has_long_gap(self.clocks.monotonic, &self.timings())
     }
 
-    /// Lets the timestamps of a standby follow its clock, which has been set back. Like a driver
-    /// that has restarted, it learns the stored times again when it takes over.
+    /// Resets the hybrid clock of a standby that has set its clock back to match cluster time.
+    /// Without the reset, the hybrid clock would keep its later time, because it never goes back.
+    /// The standby reads the stored timestamps again when it takes over.
     ///
-    /// A replaced driver can have issued later timestamps than any stored one, if its successor was
-    /// frozen. Its next takeover would store such a time, and all leases would expire at once
-    /// (`former-driver-keeps-later-time.toml`).
+    /// This matters for a driver that was active before. If the machine of the driver that replaced
+    /// it was frozen, cluster time is far behind the timestamps that this driver has issued. Its
+    /// next takeover would store such a late timestamp, and all leases would expire at once. See
+    /// the scenario `former-driver-keeps-later-time`.
     pub(crate) fn on_clock_set_back(&mut self) {
         inject!(UnstoredTimeKept, return);
-        // A pending takeover already has its timestamp, and the batches after it need later ones.
-        if self.role() == Role::Standby && self.store.undecided_since().is_none() {
+        // The hybrid clock is not reset while a request such as a takeover is pending. The takeover
+        // already has its timestamp, and the batches after it need later ones.
+        if self.role() == Role::Standby && self.store.role_request_sent_at().is_none() {
             self.clock = HybridClock::new(self.timings().max_skew);
         }
     }
@@ -329,14 +379,18 @@ impl PlacementDriver {
         })
     }
 
-    /// The active driver's wait for leases that the store may have lost.
+    /// Why the active driver holds back new leases, and for how long. `None` if it does not, or if
+    /// this driver is not active.
     pub fn lease_wait(&self) -> Option<LeaseWait> {
         self.election
             .leadership()?
             .lease_wait(self.clocks.monotonic)
     }
 
-    /// The write from which the active driver measures a gap.
+    /// When the active driver sent the last write that the store has acknowledged, and when the
+    /// acknowledgement arrived. From these times, the driver decides whether a standby could have
+    /// taken over since. They are public so that the simulator's checker can verify them. `None`
+    /// unless the driver is active.
     pub fn epoch_confirmation(&self) -> Option<EpochConfirmation> {
         Some(
             self.election
@@ -348,7 +402,8 @@ impl PlacementDriver {
         )
     }
 
-    /// Number of negotiations about new leases.
+    /// The number of leases that the driver has offered but not published yet. It is 0 unless the
+    /// driver is active.
     pub fn negotiation_count(&self) -> usize {
         self.election
             .leadership()
@@ -366,7 +421,7 @@ impl PlacementDriver {
             .follow_record(config.replaced_timings, clocks.monotonic);
         let timings = self.timings();
         self.clock.set_max_skew(timings.max_skew);
-        self.recorder.outages.evidence.timings = longest(&self.in_force);
+        self.recorder.outages.evidence.timings = timings_with_longest_lease(&self.in_force);
         let step = Step {
             now: clocks.monotonic,
             physical: clocks.physical,
@@ -399,6 +454,10 @@ impl PlacementDriver {
         dispatcher.handle(input);
         dispatcher.store_outages();
         self.is_new_cluster &= !self.role().is_active();
+        // The tick interval has changed. The driver counts in ticks how long each node has been
+        // silent, and it takes a late tick for a pause of its own process. Both would be misjudged
+        // with the new interval, so both measurements start again. The test
+        // `new_timings_take_effect_and_interrupt_nothing` reaches this.
         if self.tick_interval() != tick {
             self.roster.health.reset_ticks();
             self.recorder.ticked_at = None;
@@ -410,15 +469,18 @@ impl PlacementDriver {
     }
 }
 
-/// The timings by which to judge leases that may be from before a change.
-fn longest(in_force: &TimingsInForce) -> Timings {
+/// The current timings, but with the longest lease interval that a valid lease can have. The driver
+/// uses them to check the leases that a node reports, because those leases can be from before an
+/// operator shortened the interval.
+fn timings_with_longest_lease(in_force: &TimingsInForce) -> Timings {
     Timings {
         lease_interval: in_force.waits().lease_interval,
         ..in_force.timings(false)
     }
 }
 
-/// Passes one input to the parts that it concerns.
+/// Borrows the parts of a [`PlacementDriver`] for one step, and passes the input to those parts
+/// that must handle it.
 struct Dispatcher<'a> {
     election: &'a mut Election,
     roster: &'a mut Roster,
@@ -433,6 +495,8 @@ impl Dispatcher<'_> {
             (Input::Start, _) => step.send(StoreRequest::Read),
             (Input::Tick, _) => self.on_tick(),
             (Input::ClockJumped(length), _) => self.election.on_clock_jump(length, roster, step),
+            // The driver has asked the store which revisions are older than the retention time for
+            // batches. It now requests a history compaction, which deletes them.
             (Input::Reply(_, StoreReply::Expired(Some(revision))), Some(_)) => {
                 step.send_once(StoreRequest::Compact(revision));
             }
@@ -485,7 +549,11 @@ impl Dispatcher<'_> {
                     leadership.writer.snapshot_requested = true;
                 }
             }
+            // The remaining inputs matter only to the active driver.
             (_, None) => {}
+            // Keys with lease data were deleted or damaged in the store. So the next tick writes a
+            // snapshot. That write either replaces these keys, or fails with a conflict whose reply
+            // shows what the store has lost. See the test `deleted_epoch_interrupts_no_partition`.
             (Input::KeysDeleted, Some(leadership)) => leadership.writer.snapshot_requested = true,
             (Input::Ready(ready), Some(leadership)) => {
                 let is_new = leadership.moves.handovers.record_ready(&ready);
@@ -506,6 +574,8 @@ impl Dispatcher<'_> {
         }
     }
 
+    /// Applies a change to the driver's view of the nodes. If `change` returns true, a node may
+    /// have become fit or unfit to hold leases, so all leases are checked again.
     fn change_roster(&mut self, change: impl FnOnce(&mut Roster, &mut Step<'_>) -> bool) {
         if change(self.roster, &mut self.step)
             && let Some(leadership) = self.election.leadership_mut()
@@ -518,6 +588,8 @@ impl Dispatcher<'_> {
         self.detect_outages();
         let step = &mut self.step;
         let is_active = self.election.role().is_active();
+        // Ignite's driver sends a pending write again at each tick. In leasehold, the pauses
+        // between the copies grow up to half the lease interval.
         let max_pause = if step.rules.sends_previous_batch {
             step.timings.tick
         } else {
@@ -565,10 +637,14 @@ impl Dispatcher<'_> {
 
     fn on_answer(&mut self, answer: &LeaseGrantedResponse) {
         let step = &mut self.step;
-        // The answer does not move the hybrid clock. A node's estimate can be ahead of all drivers,
-        // and the leases of other nodes would expire too early on that clock.
+        // The driver compares the answer's timestamp with its own clock, but never advances its
+        // hybrid clock to it, because a node's estimate of the time can be ahead of all drivers.
+        // With that later time, the driver would take the leases of other nodes for expired, and
+        // would replace them while those nodes still serve.
         if answer.sent.time() > step.physical + step.timings.max_skew {
-            // The node counts as one that has declined: the next tick grants the lease to another.
+            // The node's clock is too far ahead, so its answer is ignored, and the next tick grants
+            // the lease to another node. See the test
+            // `acceptance_from_a_node_with_a_wrong_clock_counts_as_declined`.
             let ahead = answer.sent.time().signed_duration_since(step.physical);
             return self
                 .change_roster(|roster, step| roster.on_wrong_clock(answer.node, ahead, step));
@@ -592,7 +668,7 @@ impl Dispatcher<'_> {
             &report.leases,
             report.sent,
             renewals,
-            &longest(step.in_force),
+            &timings_with_longest_lease(step.in_force),
         );
         roster
             .health
@@ -620,17 +696,18 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Records what the driver has done since the last tick, and finds the outages that have begun
-    /// or ended.
+    /// Finds the outages that have begun or ended since the last tick. It first records whether the
+    /// driver is working or waiting for the store, so that the outage log can name a slow or full
+    /// store as the cause.
     fn detect_outages(&mut self) {
         let step = &mut self.step;
         let leadership = self.election.leadership();
         let unstored_since = leadership.and_then(|leadership| leadership.writer.unstored_since());
-        let state = match unstored_since.or(step.store.undecided_since()) {
-            Some(since) if step.store.is_refused => (DriverState::RefusedByStore, since),
-            Some(since) => (DriverState::WaitsForStore, since),
-            None if leadership.is_some() => (DriverState::Working, step.now),
-            None => (DriverState::Inactive, step.now),
+        let state = match unstored_since.or(step.store.role_request_sent_at()) {
+            Some(since) if step.store.is_refused => (DriverActivity::RefusedByStore, since),
+            Some(since) => (DriverActivity::WaitsForStore, since),
+            None if leadership.is_some() => (DriverActivity::Working, step.now),
+            None => (DriverActivity::Inactive, step.now),
         };
         if step
             .recorder
@@ -643,7 +720,8 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Reports open outages, and stores the changed ones.
+    /// Emits an event for each ongoing outage that has changed. The active driver also writes the
+    /// changed outage records to the store.
     fn store_outages(&mut self) {
         let step = &mut self.step;
         for record in step.recorder.outages.log.take_open_changes() {

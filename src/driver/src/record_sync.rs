@@ -1,13 +1,19 @@
-//! [`RecordSync`]: keeps a driver's cluster record equal to the stored one, and commits commands.
+//! Keeps a driver's copy of the cluster record equal to the stored one, and commits the commands
+//! that change it. The cluster record has the tables, the members and the settings, so it decides
+//! which groups need a lease and which nodes may get one. A [`Catalog`] is a decoded cluster
+//! record. Standbys do this work too.
 //!
-//! A round reads the record, and then replaces it by compare-and-set, once for each of these:
+//! The work is done in *rounds*. A round reads the cluster record, and then replaces it by
+//! compare-and-set, once for each of these:
 //!
-//! 1. what the store has lost or damaged;
-//! 2. nodes that have joined or left, and the other changes of `member_changes.rs`;
-//! 3. each command that arrived before the round, validated against the version that it replaces.
+//! 1. to restore what the store has lost or damaged;
+//! 2. for nodes that have joined or left, and the other changes of `member_changes.rs`;
+//! 3. for each command that arrived before the round. It is validated against the version that it
+//!    replaces.
 //!
-//! The driver looks for the id of a command in each version that it reads. So the command is
-//! applied once, whichever replies are lost.
+//! The cluster record lists its recent versions, each with the id of its command. The driver looks
+//! for that id in each version that it reads, so a command is applied only once, whichever replies
+//! are lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,52 +36,66 @@ use leasehold_metastorage::store::Bytes;
 
 use crate::messages::{DriverEvent, RequestId};
 
-/// The ids of these requests begin here, above those of the requests for leases.
+/// The ids of store requests for the cluster record begin here, far above the ids of the placement
+/// driver's requests. So the id of a reply shows whether it is for [`RecordSync`] or for the
+/// placement driver.
 const FIRST_REQUEST_ID: RequestId = 1 << 62;
 
-/// Time after which a request without a result is sent again.
+/// A read or write of the cluster record is sent again if it has not succeeded after this time.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 
-/// After an unknown outcome, a request is sent again at once, until it has this many copies.
+/// If the store replies that the outcome of a request is unknown, the request is sent again at
+/// once, but only until it has been sent this many times. After that, it is repeated at the
+/// interval [`RESEND_AFTER`].
 const MAX_IMMEDIATE_COPIES: u32 = 5;
 
-/// Time after which a command fails.
+/// An operator's command gets an error if the driver has not seen it in the stored cluster record
+/// within this time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(9);
 
+/// Reads and replaces the stored cluster record, with one request at a time.
 #[derive(Debug)]
 pub(crate) struct RecordSync {
-    /// The newest record that this driver has seen in the store.
+    /// The newest cluster record that this driver has seen in the store.
     pub catalog: Arc<Catalog>,
-    /// What the driver has to pass on.
+    /// The store requests to send, the answers to operators' commands, and events for the log. The
+    /// driver takes them from here at the end of each step.
     pub outputs: Vec<SyncOutput>,
-    /// When the last request was first sent whose result is in `catalog`.
+    /// When the last successful read or write of the cluster record was first sent. So `catalog`
+    /// has all changes that were stored before this time.
     pub read_at: LocalTime,
-    /// The id of another cluster that was found in the store.
+    /// Set if the store has the record of another cluster. The driver then halts.
     pub other_cluster: Option<ClusterId>,
-    commands: VecDeque<Queued>,
-    /// The request that has no result yet.
+    commands: VecDeque<QueuedCommand>,
     pending: Option<StoreRequest>,
+    /// The id of the last request. Replies with other ids are ignored.
     id: RequestId,
-    /// When the first copy of the last request was sent. A reply may be the one to that copy.
+    /// When the last request was first sent. A reply can belong to any repetition of the request,
+    /// so it may show the store as it was at this time.
     sent_at: LocalTime,
-    /// When the next copy is due.
+    /// When the pending request is repeated if it still has no result.
     resend_at: LocalTime,
-    /// How often it was sent.
+    /// How often the pending request has been sent.
     copies: u32,
-    /// Why the pending request has failed last.
+    /// The last error of the pending request. A command that times out is answered with it.
     error: Option<String>,
 }
 
 #[derive(Debug)]
-struct Queued {
+struct QueuedCommand {
     id: CommandId,
     change: RecordChange,
     deadline: LocalTime,
-    /// The last request before it arrived, whose result may be outdated.
+    /// The id of the last store request before this command arrived. The reply to that request can
+    /// have an older cluster record than the operator has seen. So the command is only validated
+    /// against the reply to a later request.
     arrived_after: RequestId,
-    /// The number of the version as which it was last sent to the store.
+    /// The version number that the cluster record gets if the last write with this command
+    /// succeeds. `None` if no such write was sent yet, so that the command can't have taken
+    /// effect.
     sent_version: Option<u64>,
-    /// Why the store has refused a copy of its write as too large.
+    /// The store's explanation, if it has refused this command because the cluster would become
+    /// too large.
     refusal: Option<String>,
 }
 
@@ -103,12 +123,12 @@ impl RecordSync {
         }
     }
 
-    pub(crate) const fn is_own(id: RequestId) -> bool {
+    pub(crate) const fn is_own_request(id: RequestId) -> bool {
         id >= FIRST_REQUEST_ID
     }
 
     pub(crate) fn submit(&mut self, now: LocalTime, id: CommandId, change: RecordChange) {
-        self.commands.push_back(Queued {
+        self.commands.push_back(QueuedCommand {
             id,
             change,
             deadline: now + COMMAND_TIMEOUT,
@@ -119,7 +139,8 @@ impl RecordSync {
         self.poll(now, Duration::ZERO);
     }
 
-    /// Begins a round if the last request is `interval` ago. Also handles time-outs.
+    /// Reads the cluster record if the last request was at least `interval` ago, or if a command is
+    /// waiting. Also repeats an unanswered request, and fails the commands that have timed out.
     pub(crate) fn poll(&mut self, now: LocalTime, interval: Duration) {
         while let Some(command) = self
             .commands
@@ -131,10 +152,15 @@ impl RecordSync {
                 .as_deref()
                 .unwrap_or("the store has not answered in time");
             let error = if command.sent_version.is_some() {
-                // The write is not repeated after the answer.
+                // The command has timed out after its write was sent, so the driver can't tell
+                // whether it was stored. That write is not repeated any more, or the command could
+                // take effect long after the operator got an error. See the test
+                // `command_that_has_timed_out_on_a_full_store_is_not_applied_later`.
                 self.pending = None;
                 AdminError::outcome_unknown(reason)
             } else {
+                // The command has timed out before its write was sent, so it has certainly had no
+                // effect. The scenario `restore-undoes-table` reaches this.
                 AdminError::Unavailable(reason.to_owned())
             };
             self.answer(Err(error));
@@ -166,43 +192,57 @@ impl RecordSync {
         }
     }
 
-    /// Answers the first command.
+    /// Removes the oldest command from the queue, and outputs its answer.
     fn answer(&mut self, answer: Answer) {
         if let Some(command) = self.commands.pop_front() {
             self.outputs.push(SyncOutput::Answer(command.id, answer));
         }
     }
 
-    /// Takes a value that the store has or has had. Returns whether the store lacks something of
-    /// the result.
+    /// Merges a cluster record from the store into the driver's own. `stored` is `None` if the key
+    /// is missing. Returns whether the driver must write its record back, because the stored one is
+    /// missing, is damaged or lacks changes.
     pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, InvalidRecord> {
         let Some(stored) = stored.filter(|value| *value != self.catalog.encoded()) else {
             return Ok(stored.is_none());
         };
+        // The stored cluster record has a wrong checksum, so the driver must replace it with its
+        // own copy.
         if !ClusterRecord::is_intact(stored) {
             return Ok(true);
         }
         let stored = Catalog::decode(stored.clone())?;
         let id = stored.record().identity.id;
+        // The store belongs to another cluster, for example because it was emptied and initialised
+        // again. This driver must not write to it. See the test
+        // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
         if id != self.catalog.record().identity.id {
             self.other_cluster = Some(id);
             return Err(InvalidRecord(format!("it is of cluster {id}")));
         }
         let merged = self.catalog.record().merge(stored.record());
         let known = self.catalog.record();
+        // The store has lost commands that this driver has seen stored, for example in a restore,
+        // and has accepted other commands since. The driver adopts the stored commands, drops the
+        // lost ones, and warns the operator. See the test
+        // `command_after_a_restore_replaces_a_lost_one_whose_ids_are_not_used_later`.
         if merged.version() != known.version() && !merged.supersedes(known) {
             self.outputs
                 .push(SyncOutput::Event(DriverEvent::CommandsLost));
         }
-        let is_lost = merged != *stored.record();
+        let needs_restoring = merged != *stored.record();
         if merged != *self.catalog.record() {
             self.catalog = Arc::new(self.catalog.with_record(merged));
         }
-        Ok(is_lost)
+        Ok(needs_restoring)
     }
 
-    /// Handles a reply, and continues the round. `due_changes` returns the next record, if it
-    /// changes without a command.
+    /// Handles the store's reply to a read or a replacement of the cluster record, and sends the
+    /// next change of that record if there is one.
+    ///
+    /// `due_changes` returns a new cluster record if the driver itself has changes to make, such as
+    /// adding a node that has connected. Those changes are stored before any command of an
+    /// operator.
     pub(crate) fn on_reply(
         &mut self,
         now: LocalTime,
@@ -221,6 +261,9 @@ impl RecordSync {
             }
             (Some(_), StoreReply::Record(stored)) => stored,
             (Some(_), StoreReply::Unencodable(reason)) => return self.on_refused(now, reason),
+            // The request or its reply was lost. A repetition is harmless, and its reply shows what
+            // the store has. See the test
+            // `write_with_an_unknown_outcome_is_repeated_at_once_but_not_endlessly`.
             (Some(_), StoreReply::Unknown(reason)) => {
                 self.error = Some(reason);
                 if self.copies < MAX_IMMEDIATE_COPIES {
@@ -228,15 +271,21 @@ impl RecordSync {
                 }
                 return;
             }
+            // The store is full, can't be reached, or has returned unreadable data. The request
+            // stays pending, and `poll` repeats it. A command that times out meanwhile is answered
+            // with this reason. See the test
+            // `command_that_has_timed_out_on_a_full_store_is_not_applied_later`.
             (Some(_), StoreReply::Unavailable(reason) | StoreReply::Unreadable(reason)) => {
                 self.error = Some(reason);
                 return;
             }
             _ => return,
         };
-        let is_lost = match self.observe(stored.as_ref()) {
-            Ok(is_lost) => is_lost,
-            // Another build may have written it, so it is not replaced.
+        let needs_restoring = match self.observe(stored.as_ref()) {
+            Ok(needs_restoring) => needs_restoring,
+            // The stored cluster record has the right checksum, but this driver can't use it.
+            // Another release of leasehold may have written it, so the driver does not overwrite
+            // it. See the test `intact_record_that_is_not_understood_is_not_replaced`.
             Err(reason) => {
                 let reason = RecordError::Cluster(reason).to_string();
                 if self.error.replace(reason.clone()).as_ref() != Some(&reason) {
@@ -246,7 +295,10 @@ impl RecordSync {
                 return;
             }
         };
-        if is_lost {
+        // The stored cluster record was deleted, damaged or restored from a backup. The driver
+        // writes its own copy back before it makes any other change. See the test
+        // `running_driver_stores_a_lost_record_again`.
+        if needs_restoring {
             let swap = RecordSwap {
                 expected: stored,
                 new: self.catalog.clone(),
@@ -273,8 +325,10 @@ impl RecordSync {
         }
     }
 
-    /// Handles a command that would make the cluster too large. It is refused after the next read,
-    /// unless that shows that an earlier copy was stored.
+    /// Handles the store's refusal of a command that would make the cluster too large. If the
+    /// driver has sent the write more than once, an earlier attempt can have succeeded. So it reads
+    /// the cluster record again before it answers the command. See the test
+    /// `tables_above_a_known_limit_are_refused_and_later_commands_are_not`.
     fn on_refused(&mut self, now: LocalTime, reason: String) {
         if let Some(command) = self.commands.front_mut() {
             command.refusal = Some(reason);
@@ -282,7 +336,10 @@ impl RecordSync {
         self.send(now, StoreRequest::ReadRecord);
     }
 
-    /// Answers the command that was sent, if the record has it. Otherwise it is validated again.
+    /// Answers the first command in the queue, if its outcome is known. The cluster record lists
+    /// its recent versions, each with the id of the command that made it, so this list shows
+    /// whether the command was stored. A command that gets no answer stays in the queue, to be
+    /// validated and sent again.
     fn find_outcome(&mut self) {
         let Some(command) = self.commands.front_mut() else {
             return;
@@ -301,6 +358,10 @@ impl RecordSync {
                 self.answer(Ok(AdminResult::Created(first..=version.last_table)));
             }
             (Some(_), _) => self.answer(Ok(AdminResult::Started)),
+            // The cluster record lists only its recent versions, and the version that this command
+            // would have made is too old to be listed. The command may have been applied, so it
+            // must not be sent again. See the test
+            // `command_is_not_repeated_if_the_record_no_longer_lists_its_version`.
             _ if history.front().is_some_and(|oldest| oldest.number > number) => {
                 self.answer(Err(AdminError::outcome_unknown(
                     "the reply of the store was lost",
@@ -314,7 +375,8 @@ impl RecordSync {
         }
     }
 
-    /// The record after the next valid command. Refuses those before it.
+    /// Applies the oldest valid command to a copy of the cluster record, and returns that copy.
+    /// Invalid commands before it are answered with their errors.
     fn apply_next(&mut self, availability: &dyn Fn(&NodeName) -> Availability) -> Option<Catalog> {
         loop {
             let command = self
@@ -329,7 +391,10 @@ impl RecordSync {
                     command.sent_version = Some(next.record().version().number);
                     return Some(next);
                 }
-                // Until another command has taken its version, a late copy can still be stored.
+                // The command is invalid now, but was valid when the driver sent it to the store
+                // earlier. That write can still arrive late and succeed, because the cluster record
+                // has not reached its version number yet. So the operator is told that the outcome
+                // is unknown.
                 Err(error)
                     if command.sent_version > Some(self.catalog.record().version().number) =>
                 {
@@ -347,7 +412,8 @@ mod tests {
 
     use super::*;
 
-    /// A driver that has sent the record with one new table to the store.
+    /// Returns a `RecordSync` that has sent the command to create a table to the store, and waits
+    /// for the reply.
     fn with_sent_command() -> RecordSync {
         let mut record = ClusterRecord {
             history: [RecordVersion::default()].into(),
@@ -402,7 +468,8 @@ mod tests {
         );
     }
 
-    /// The network has duplicated the write. One copy conflicts, and the other is stored later.
+    /// The network has duplicated the write of a command. The first copy fails with a conflict, and
+    /// the second is stored later. The driver must still answer that the command has succeeded.
     #[test]
     fn late_copy_of_a_command_is_found_although_the_driver_has_sent_only_one() {
         let mut sync = with_sent_command();

@@ -1,5 +1,10 @@
-//! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on
-//! either.
+//! The driver's bookkeeping. It writes the outage log, and keeps the store from growing for ever:
+//! it has old batches and old outage records deleted, and old size records merged. No decision
+//! about a lease depends on any of this.
+//!
+//! The `OutageDetector` of `leasehold-metadata` finds the outages, from the batches and the reports
+//! of nodes that the driver shows it. [`Recorder`] turns its results into store requests, and
+//! handles the replies.
 
 use std::time::Duration;
 
@@ -7,26 +12,32 @@ use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::storage_policy::{Retention, RetentionConfig};
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{DriverState, OutageDetector};
+use leasehold_metadata::outages::{DriverActivity, OutageDetector};
 use leasehold_metadata::records::outages::PRUNE_EVERY;
 use leasehold_metadata::records::request::{Epoch, StoreReply, StoreRequest};
 
 use crate::messages::{DriverEvent, Output, RequestId};
 use crate::store_link::StoreLink;
 
-/// Finds and stores outages, and deletes expired history.
+/// Creates the store requests that write the outage log. It also creates those that free space in
+/// the store, by deleting old batches and old outage records, and by merging old size records.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// It collects evidence in any role.
+    /// Finds the outages and their causes. It gets the nodes' reports on a standby too, so that
+    /// after a takeover it can explain an outage that began earlier.
     pub outages: OutageDetector,
     pub retention: Retention,
-    /// The time of the last tick.
+    /// The time of the last tick, by which a pause of the driver is noticed. `None` at the start,
+    /// and after the tick interval has changed.
     pub ticked_at: Option<LocalTime>,
-    /// The last check of the stored outages, unless a write has made its reply useless.
-    check: Option<RequestId>,
-    /// The time of the last check.
+    /// The id of the last request that asked whether the store still has the outage records that
+    /// this driver has written. Writing more outage records resets this to `None`, so that the
+    /// outdated reply is ignored.
+    pending_check: Option<RequestId>,
+    /// When [`Self::check_store`] last sent a request.
     checked_at: LocalTime,
-    /// Number of ended outages that this driver has stored since it last deleted old ones.
+    /// The number of ended outages that this driver has stored since it last had old outage
+    /// records deleted.
     ended_since_pruning: u64,
 }
 
@@ -36,38 +47,44 @@ impl Recorder {
             outages: OutageDetector::new(timings),
             retention: Retention::new(retention),
             ticked_at: None,
-            check: None,
+            pending_check: None,
             checked_at: LocalTime::ZERO,
             ended_since_pruning: 0,
         }
     }
 
-    /// Records the driver's state at a tick, and since when it lasts. Returns false after a pause
-    /// of the driver: the messages of that time are not handled yet, and may show that another
-    /// driver has taken over.
+    /// Records what the driver is doing at this tick, such as waiting for the store, and since
+    /// when. The outage detector uses that to name the causes of outages.
+    ///
+    /// Returns false at the first tick after a pause of the driver. The caller must not look for
+    /// outages then, because the messages that arrived during the pause are not handled yet, and
+    /// may show that another driver has taken over.
     pub(crate) fn tick(
         &mut self,
         now: LocalTime,
         time: ClusterTime,
         tick: Duration,
-        (state, since): (DriverState, LocalTime),
+        (state, since): (DriverActivity, LocalTime),
     ) -> bool {
         let to_time = |at: LocalTime| time - (now - at);
         let last_tick = self.ticked_at.replace(now).unwrap_or(now);
+        // More than a whole tick is missing, so the process was paused. See the test
+        // `paused_driver_steps_down_after_it_was_replaced`.
         if now > last_tick + 2 * tick {
             self.outages
                 .evidence
-                .record_state(DriverState::Paused, to_time(last_tick));
+                .record_state(DriverActivity::Paused, to_time(last_tick));
             self.outages
                 .evidence
-                .record_state(DriverState::Working, time);
+                .record_state(DriverActivity::Working, time);
             return false;
         }
         self.outages.evidence.record_state(state, to_time(since));
         true
     }
 
-    /// The write of the changed outages. Only one such write is pending at a time.
+    /// Returns the request that stores the outages which have begun, changed or ended. Returns
+    /// `None` if there are none, or if the previous such write is still pending.
     pub(crate) fn next_write(
         &mut self,
         epoch: Epoch,
@@ -78,12 +95,13 @@ impl Recorder {
             return None;
         }
         let write = Box::new(self.outages.log.next_write(time)?);
-        self.check = None;
+        self.pending_check = None;
         Some(StoreRequest::WriteOutages { epoch, write })
     }
 
     /// Asks the store once in each lease interval whether it still has the written outages. A
-    /// restore that loses no batch shows in no other reply.
+    /// restore from a very recent backup can lose an outage record but no batch, and the driver
+    /// would not notice that in any other way.
     pub(crate) fn check_store(
         &mut self,
         now: LocalTime,
@@ -95,15 +113,16 @@ impl Recorder {
             && !is_write_pending(store)
         {
             let id = store.next_id();
-            self.check = Some(id);
+            self.pending_check = Some(id);
             self.checked_at = now;
             out.push(Output::Store(id, StoreRequest::CheckOutages(version)));
         }
     }
 
-    /// Whether a request is a write or a check of outages.
+    /// Whether the request with this id writes or checks the outage log, so that its reply belongs
+    /// to [`Self::on_reply`].
     pub(crate) fn has_sent(&self, id: RequestId, store: &StoreLink) -> bool {
-        self.check == Some(id) || store.get(id).is_some_and(is_write)
+        self.pending_check == Some(id) || store.get(id).is_some_and(is_write)
     }
 
     /// Handles the reply to a write or a check of outages. A write that has failed stays pending,
@@ -118,6 +137,10 @@ impl Recorder {
         out: &mut Vec<Output>,
     ) {
         match reply {
+            // The stored outage log has another version than the driver expected, for example after
+            // a restore. Outages that the store has lost must be written again, or they could stay
+            // open for ever. See the test
+            // `end_of_an_outage_is_stored_again_if_a_restore_loses_only_that`.
             StoreReply::Outages(Some(stored)) => {
                 store.finish(id);
                 self.outages.reconcile(*stored, time);
@@ -132,8 +155,15 @@ impl Recorder {
                 let outages = write.records.iter().map(|record| &record.outage);
                 for outage in outages.filter(|outage| outage.to.is_some()) {
                     self.ended_since_pruning += 1;
-                    // The numbers continue across drivers, but outages don't end in their order. A
-                    // long outage can even end when it is already among those to delete.
+                    // Old outage records are deleted in three cases:
+                    //
+                    // 1. The number of the outage is a multiple of `interval`. This works even if
+                    //    the active driver changes often, and no driver stores many outages.
+                    // 2. This driver has stored the ends of `interval` outages. Outages don't end
+                    //    in the order of their numbers, so the first case can be rare for some
+                    //    time. See the scenario `outages-end-out-of-order`.
+                    // 3. The outage was so long that `kept` newer ones have begun, so its own
+                    //    record is too old to keep. See the scenario `long-outage-above-the-limit`.
                     is_pruning_due |= outage.number.is_multiple_of(interval)
                         || self.ended_since_pruning >= interval
                         || write.progress.number.saturating_sub(outage.number) >= kept as u64;
@@ -145,7 +175,8 @@ impl Recorder {
                         StoreRequest::PruneOutages(kept),
                     ));
                 }
-                // The end of an outage is reported only when it is stored.
+                // The event for the end of an outage is emitted only here, after the store has
+                // committed that end.
                 for record in self.outages.log.on_stored(&write) {
                     out.push(Output::Event(DriverEvent::Outage(record)));
                 }
@@ -154,13 +185,16 @@ impl Recorder {
         }
     }
 
-    /// Drops what only the active driver needs.
+    /// Forgets the open outages when the driver stops being active. The next active driver
+    /// continues those that are stored.
     pub(crate) fn deactivate(&mut self) {
         self.outages.deactivate();
-        self.check = None;
+        self.pending_check = None;
     }
 
-    /// The requests that delete expired history.
+    /// Returns the requests that free space in the store. One asks which batches are older than
+    /// their retention time, and its reply leads to a history compaction. The other merges old size
+    /// records. The list is empty except once in each cleanup interval.
     pub(crate) fn expire_history(
         &mut self,
         epoch: Epoch,

@@ -1,19 +1,24 @@
-//! [`ReplicaScan`]: finds the groups whose replicas have changed, in slices.
+//! Finds the groups whose replicas have changed, without keeping the driver busy for long.
 //!
-//! When a node joins, leaves or is replaced, any group can get other replicas. In a large cluster,
-//! comparing all groups in one step would delay renewals, so the driver compares one slice in each
-//! step, and handles other inputs in between. Until a group's turn it uses the earlier replicas,
-//! just as if it had not read the new record yet. Safety does not depend on the replicas, but a
-//! failover can, so the next slice never waits for a tick.
+//! When a node joins, leaves or is replaced, any group can get other replicas, and its lease may
+//! then have to move. In a large cluster, computing the replicas of all groups in one step would
+//! delay renewals. So the driver compares one *slice* of the groups (at most 25,000) in each step,
+//! and handles other inputs in between.
+//!
+//! Until the scan reaches a group, the driver uses the group's earlier replicas, just as if it had
+//! not read the new cluster record yet. Safety does not depend on the replicas, but a failover can,
+//! so the next slice never waits for a tick.
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_metadata::catalog::Catalog;
 
-/// A pass over all groups. After the last group it continues with the first.
+/// The progress of a pass that compares the replicas of all groups with the cluster record. The
+/// pass can begin at any group, and wraps around after the last one.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaScan {
-    /// The first group of the next slice. `None` starts at the first group of the cluster.
+    /// The group with which the next step begins. `None` stands for the first group of the
+    /// cluster.
     next: Option<GroupId>,
     /// Number of groups that are still to be compared.
     left: usize,
@@ -24,8 +29,9 @@ impl ReplicaScan {
         self.left > 0
     }
 
-    /// Starts a pass over the `known` groups. A running scan keeps its position, so that frequent
-    /// changes can't keep it from reaching the last groups.
+    /// Starts a pass that compares the replicas of all groups in `known` with the cluster record.
+    /// If a pass is running, the new one begins where that one has got to, so that frequent changes
+    /// of the members can't keep the scan from reaching the last groups.
     pub(crate) fn start(&mut self, known: &Assignments) {
         if !self.is_running() {
             self.next = None;
@@ -33,17 +39,20 @@ impl ReplicaScan {
         self.left = known.len();
     }
 
-    /// Lengthens a running pass after a change of the tables, because it may have to pass up to
-    /// `changed` new groups.
+    /// Lengthens a running pass by `changed`, the number of groups in tables that were just created
+    /// or dropped. A pass ends after a fixed number of groups, so new groups could otherwise make
+    /// it end before it has seen all old ones. See the test
+    /// `a_pass_is_complete_although_tables_are_created_or_dropped`.
     pub(crate) fn on_tables_changed(&mut self, changed: usize) {
         if self.is_running() {
             self.left += changed;
         }
     }
 
-    /// Compares the next slice of the `known` replicas with the catalog, which must have the same
-    /// groups. A slice has as many groups as a wave has moves. Returns the changes for
-    /// [`Input::Assignments`](crate::messages::Input::Assignments).
+    /// Continues the pass with the next groups, at most as many as a wave has leases. It compares
+    /// their replicas in `known` with those that follow from the cluster record, and returns the
+    /// groups that differ, each with its new replicas. `known` and `catalog` must have the same
+    /// groups.
     pub(crate) fn next_slice(
         &mut self,
         known: &Assignments,
@@ -74,7 +83,8 @@ mod tests {
 
     use super::*;
 
-    /// Tables of 10 partitions with a replica on each node. A slice has 8 groups.
+    /// A cluster whose tables have 10 partitions each, with a replica on every node. A scan
+    /// compares 8 groups in each step.
     fn catalog(nodes: u32, tables: i32) -> Catalog {
         let names: Vec<NodeName> = (1..=nodes)
             .map(|number| format!("node{number}").into())
@@ -97,7 +107,8 @@ mod tests {
         Catalog::new(record)
     }
 
-    /// Returns the number of changes.
+    /// Puts the new replicas that a scan has returned into `known`, as the driver would. Returns
+    /// the number of changed groups.
     fn apply(changes: Vec<(GroupId, Option<Assignment>)>, known: &mut Assignments) -> usize {
         let count = changes.len();
         for (group, change) in changes {

@@ -1,16 +1,18 @@
-//! Store requests without a reply, and when they are sent again.
+//! Keeps the driver's requests to the store until their outcome is known, and repeats them
+//! meanwhile. Each grant, publication and renewal of a lease passes through here, and the driver
+//! acts on it only after the final reply.
 //!
 //! A request stays pending until the store replies, however long that takes: a reply after a
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
-//! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once,
-//! unless the store loses that write.
+//! request or its reply may be lost. Each such repetition is a *copy*. Repeating a write is safe,
+//! because its conditions hold at most once, unless the store loses that write.
 //!
 //! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
 //! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So
 //! a request that was sent twice is repeated until the store commits it or reports a conflict.
 //!
-//! The back-off is for a store that may still be working on the request. It does not apply to one
-//! that has failed.
+//! While there is no reply at all, the pauses between the copies grow, because the store may still
+//! be working on the request. A request that has failed is repeated without that back-off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,25 +30,32 @@ use crate::messages::{DriverEvent, Output, RequestId};
 pub(crate) struct StoreLink {
     last_id: RequestId,
     pending: BTreeMap<RequestId, PendingRequest>,
-    /// When the newest request that has succeeded was first sent.
+    /// When the newest successful request was first sent. The store has certainly worked at some
+    /// moment since then.
     pub last_success_sent_at: Option<LocalTime>,
-    /// The newest takeover, heartbeat or batch that is known to be stored.
+    /// When the driver's newest stored takeover, heartbeat or batch was sent and acknowledged. The
+    /// driver had the epoch when that write was stored.
     pub last_confirmation: EpochConfirmation,
-    /// Whether the last reply was a refusal.
+    /// Whether the store's last reply said that it is full or can't be reached. Replies with an
+    /// unknown outcome don't change this. If an outage begins meanwhile, the outage log names the
+    /// store's refusal as its cause.
     pub is_refused: bool,
-    /// Number of successive replies with unreadable contents.
+    /// The number of successive replies in which the stored leases could not be decoded. The
+    /// driver gives up after `MAX_READ_ATTEMPTS` of them.
     read_failures: u32,
 }
 
-/// A request that has its final reply.
+/// A request whose outcome is known, so that it is not repeated any more.
 #[derive(Debug)]
-pub(crate) struct Finished {
+pub(crate) struct FinishedRequest {
     pub request: StoreRequest,
-    /// The reply, or the lost reply to an earlier copy that was stored.
+    /// The store's reply. If that was a conflict with an earlier copy of the same request, this is
+    /// the success that the store would have reported for that copy.
     pub reply: StoreReply,
-    /// When it was first sent, if it has succeeded.
+    /// When the first copy of the request was sent. `None` unless the request has succeeded.
     pub success_sent_at: Option<LocalTime>,
-    /// Set if it is a takeover, a heartbeat or a batch, and was stored.
+    /// Set if the request has stored a takeover, a heartbeat or a batch. Such a write proves that
+    /// the driver had the epoch at that moment.
     pub confirmation: Option<EpochConfirmation>,
 }
 
@@ -54,9 +63,11 @@ pub(crate) struct Finished {
 struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
-    /// A failure before this time is repeated only at the next tick.
+    /// Limits immediate retries to one in each tick interval: if the request fails again before
+    /// this time, it is repeated only at the next tick.
     retry_at: LocalTime,
-    /// Whether more than one copy was sent.
+    /// Whether the request was sent more than once. A refusal is then not final, because the store
+    /// may still commit another copy.
     is_resent: bool,
 }
 
@@ -66,12 +77,17 @@ impl PendingRequest {
         out.push(Output::Store(id, self.request.clone()));
     }
 
-    /// Ends the request with a final reply that has arrived now.
-    fn finish(self, mut reply: StoreReply, now: LocalTime) -> Finished {
+    /// Works out the outcome of the request from its final `reply`, which has arrived at `now`.
+    fn finish(self, mut reply: StoreReply, now: LocalTime) -> FinishedRequest {
         use StoreRequest::{Heartbeat, TakeEpoch, Write};
 
         let sent_at = self.timer.started_at;
         let mut answered_at = now;
+        // The driver sends a write again if it gets no reply. If the first copy was stored, the
+        // second one conflicts with it, although the request has succeeded. The first copy can have
+        // been stored long ago, so this success counts from `sent_at`, and does not prove that the
+        // driver has the epoch now. See the test
+        // `driver_recognizes_its_write_after_a_lost_acknowledgement`.
         if let StoreReply::Conflict(stored) = &reply
             && let Some(lost_reply) = self.request.find_in(stored)
         {
@@ -85,7 +101,7 @@ impl PendingRequest {
         );
         let confirms_epoch =
             is_success && matches!(self.request, TakeEpoch { .. } | Heartbeat { .. } | Write(_));
-        Finished {
+        FinishedRequest {
             request: self.request,
             reply,
             success_sent_at: is_success.then_some(sent_at),
@@ -96,7 +112,8 @@ impl PendingRequest {
         }
     }
 
-    /// Whether later requests of its kind follow anyway.
+    /// Whether the request is a heartbeat or a standby's probe of the store. These are never
+    /// repeated, because the next one follows anyway.
     fn is_periodic(&self) -> bool {
         matches!(
             self.request,
@@ -106,12 +123,12 @@ impl PendingRequest {
 }
 
 impl StoreLink {
-    /// The id of the last request.
     pub(crate) fn last_id(&self) -> RequestId {
         self.last_id
     }
 
-    /// Returns the id for a request that is sent once and whose reply is ignored.
+    /// Allocates the id for a new request. A request that only gets an id, and does not go through
+    /// [`Self::send`], is never repeated.
     pub(crate) fn next_id(&mut self) -> RequestId {
         self.last_id += 1;
         self.last_id
@@ -141,13 +158,16 @@ impl StoreLink {
         self.pending.get(&id).map(|pending| &pending.request)
     }
 
-    /// Since when a request is pending whose reply decides about the driver's role.
-    pub(crate) fn undecided_since(&self) -> Option<LocalTime> {
+    /// Looks at the pending requests that the driver needs in order to become a standby or active:
+    /// a read of the store, a takeover, or the deletion of damaged leases. Returns when the oldest
+    /// of them was first sent, or `None` if there is none.
+    pub(crate) fn role_request_sent_at(&self) -> Option<LocalTime> {
         use StoreRequest::{DeleteRemains, Read, TakeEpoch};
         self.oldest_sent_at(|request| matches!(request, Read | TakeEpoch { .. } | DeleteRemains(_)))
     }
 
-    /// When the oldest pending request was first sent for which `filter` is true.
+    /// Finds the oldest pending request that matches `filter`, and returns when its first copy was
+    /// sent.
     pub(crate) fn oldest_sent_at(
         &self,
         filter: impl Fn(&StoreRequest) -> bool,
@@ -161,16 +181,19 @@ impl StoreLink {
         )
     }
 
-    /// Handles a reply. Returns `None` if its request stays pending, and is repeated.
+    /// Handles a reply, and returns the request if its outcome is now known. Returns `None` if the
+    /// request stays pending, or if no request with this id is pending, as for a duplicate reply.
     pub(crate) fn on_reply(
         &mut self,
         id: RequestId,
         reply: StoreReply,
         now: LocalTime,
         out: &mut Vec<Output>,
-    ) -> Option<Finished> {
+    ) -> Option<FinishedRequest> {
         let pending = self.pending.get_mut(&id)?;
         let is_write = matches!(pending.request, StoreRequest::Write(_));
+        // The call has timed out or lost its connection. The store may still execute it, and a late
+        // reply still counts. See the test `reply_after_the_timeout_counts`.
         if let StoreReply::Unknown(reason) = reply {
             if is_write {
                 out.push(Output::Event(DriverEvent::WriteUnknown(reason)));
@@ -179,13 +202,22 @@ impl StoreLink {
         }
         self.is_refused = matches!(reply, StoreReply::Unavailable(_));
         match reply {
-            // The contents may have been damaged in transit.
+            // The stored leases can't be decoded. They may only have been damaged on their way from
+            // the store, so the driver sends the request again before it gives up and halts. See
+            // the test `driver_repeats_an_unreadable_read_three_times`.
             StoreReply::Unreadable(_) if self.read_failures + 1 < MAX_READ_ATTEMPTS => {
                 self.read_failures += 1;
                 pending.resend(id, out);
                 return None;
             }
+            // The store is full or can't be reached. The request stays pending, and will be
+            // repeated. Only the write of a batch can be given up, because the driver then plans a
+            // new batch. See the test
+            // `outcome_of_each_kind_of_write_is_learned_from_any_two_attempts`.
             StoreReply::Unavailable(_) if !is_write => return None,
+            // The store has refused one copy of the batch, but may still store another. If the
+            // driver gave up now, it would miss that success, and its next write would conflict.
+            // See the test `outcome_of_each_kind_of_write_is_learned_from_any_two_attempts`.
             StoreReply::Unavailable(reason) if pending.is_resent => {
                 out.push(Output::Event(DriverEvent::WriteFailed(reason)));
                 return None;
@@ -201,8 +233,9 @@ impl StoreLink {
         Some(finished)
     }
 
-    /// Repeats a pending request that has failed: at once, or at the next tick if that was done
-    /// less than a tick ago.
+    /// Repeats a pending request that has failed. The copy is sent at once, unless the last such
+    /// retry was less than a tick ago. In that case it is sent at the next tick, so that a store
+    /// which fails immediately is not flooded.
     pub(crate) fn retry(
         &mut self,
         id: RequestId,
@@ -231,14 +264,16 @@ impl StoreLink {
             .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
-    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` has
-    /// passed.
+    /// Whether a probe, with which a standby tests the store, seems to be lost or stuck. That is so
+    /// if it has had no reply for `max_age`, or if a request that was sent after it has already
+    /// succeeded.
     pub(crate) fn has_overdue_probe(&self, now: LocalTime, max_age: Duration) -> bool {
         let oldest = self.oldest_sent_at(|request| matches!(request, StoreRequest::Probe));
         oldest.is_some_and(|sent_at| oldest < self.last_success_sent_at || now >= sent_at + max_age)
     }
 
-    /// Removes a request that has its reply.
+    /// Stops repeating a request, and returns it. This is for callers that handle the reply
+    /// themselves, without [`Self::on_reply`].
     pub(crate) fn finish(&mut self, id: RequestId) -> Option<StoreRequest> {
         self.pending.remove(&id).map(|pending| pending.request)
     }
@@ -248,8 +283,9 @@ impl StoreLink {
         self.pending.clear();
     }
 
-    /// Repeats all requests whose timer is due, with pauses of at most `max_pause`.
-    /// Heartbeats and probes are dropped instead.
+    /// Repeats all requests whose timer is due. The pauses between the repetitions grow up to
+    /// `max_pause`. A heartbeat or a standby's probe of the store is dropped instead, because a
+    /// newer one follows anyway.
     pub(crate) fn resend_due(
         &mut self,
         now: LocalTime,
@@ -276,7 +312,7 @@ pub(crate) struct ResendTimer {
 }
 
 impl ResendTimer {
-    /// Due after `pause`.
+    /// Creates a timer that is first due after `pause`.
     pub(crate) fn new(now: LocalTime, pause: Duration) -> Self {
         Self {
             started_at: now,
@@ -285,7 +321,8 @@ impl ResendTimer {
         }
     }
 
-    /// Due at the first tick that is at least half a tick interval away.
+    /// Creates a timer that is first due after half a tick interval. Timers are checked at ticks,
+    /// so a message that is sent just before a tick is not repeated at that tick already.
     pub(crate) fn next_tick(now: LocalTime, tick: Duration) -> Self {
         Self {
             started_at: now,
@@ -294,7 +331,8 @@ impl ResendTimer {
         }
     }
 
-    /// Returns whether the timer is due, and restarts it then with up to twice the pause.
+    /// Returns whether the timer is due. If it is, restarts it with twice the previous pause, but
+    /// at most `max_pause`.
     pub(crate) fn restart_if_due(&mut self, now: LocalTime, max_pause: Duration) -> bool {
         let is_due = now >= self.due_at;
         if is_due {

@@ -1,5 +1,11 @@
-//! [`WaitMonitor`]: reports the waits for [lost leases](crate::ledger::lost), and notices when gaps
-//! in the store's replies keep costing leases.
+//! Watches the times in which the active driver holds back new leases, because the store may have
+//! [lost some](crate::ledger::lost). The ledger decides about these waits. This file only reports
+//! them to the operator, and notices when they keep coming back.
+//!
+//! One cause of such a wait is an *acknowledgement gap*: a time of at least the takeover time in
+//! which the store acknowledged no write of the driver. If these gaps repeat and make leases
+//! expire, the driver reports a slow store, so that a standby with a better connection can take
+//! over.
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::LocalTime;
@@ -9,24 +15,30 @@ use crate::ledger::lost::LostLeases;
 use crate::messages::{DriverEvent, LeaseWait};
 use crate::step::Step;
 
-/// Number of gaps in the store's replies that may follow each other.
-const MAX_GAPS: u32 = 2;
+/// The driver tolerates this many acknowledgement gaps in close succession. If there are more, and
+/// they make leases expire, it reports a slow store so that a standby can take over.
+const MAX_TOLERATED_GAPS: u32 = 2;
 
-/// The recent gaps in the store's replies, and the last reported wait.
+/// Counts the recent acknowledgement gaps, to notice that the store keeps losing its replies to
+/// this driver. It also emits the event which says that new leases are held back, and makes sure
+/// that the same delay is announced only once.
 #[derive(Debug, Default)]
 pub(crate) struct WaitMonitor {
-    /// Number of gaps since the last two lease intervals without any.
+    /// The number of acknowledgement gaps in the current series. Two lease intervals without one
+    /// end a series.
     gaps: u32,
     first_gap_ended_at: LocalTime,
     last_gap_ended_at: LocalTime,
-    /// When the last gap ended at which the driver had no valid leases.
+    /// The end of the last acknowledgement gap after which the driver had no valid lease left.
     harmful_gap_ended_at: Option<LocalTime>,
-    /// The latest end of the wait that was last reported.
+    /// The last [`DriverEvent::WaitingForLostLeases`] has announced that new leases are held back
+    /// until this time at the latest. That event is not emitted again before then.
     reported_until: LocalTime,
 }
 
 impl WaitMonitor {
-    /// Records the end of a gap in the store's replies.
+    /// Records that the store has acknowledged a write again, after at least the takeover time
+    /// without an acknowledgement. `have_leases_expired` says whether no valid lease is left.
     pub(crate) fn record_gap(
         &mut self,
         now: LocalTime,
@@ -37,6 +49,8 @@ impl WaitMonitor {
             self.gaps = 0;
             self.first_gap_ended_at = now;
         }
+        // An acknowledgement gap lasts for at least the takeover time. So two gaps whose ends are
+        // less than that apart overlap, and count as one.
         if now >= self.last_gap_ended_at + timings.takeover {
             self.gaps = self.gaps.saturating_add(1);
             self.last_gap_ended_at = now;
@@ -46,16 +60,21 @@ impl WaitMonitor {
         }
     }
 
-    /// Whether replies are lost so often that this driver can't keep its leases valid.
-    pub(crate) fn is_repeated(&self, now: LocalTime, timings: &Timings) -> bool {
+    /// Whether the store's replies are lost so often that this driver can't keep its leases valid.
+    pub(crate) fn has_repeated_gaps(&self, now: LocalTime, timings: &Timings) -> bool {
         let is_recent = |ended_at| now < ended_at + timings.lease_interval;
-        // The end of a single outage can look like several gaps too, but within a short time.
+        // When a single stall of the store ends, its late replies can look like several
+        // acknowledgement gaps in quick succession. That must not cause a takeover, so the gaps
+        // only count if they are spread over at least a lease interval. See the scenario
+        // `one-stall-no-takeover`.
         let is_lasting = self.last_gap_ended_at >= self.first_gap_ended_at + timings.lease_interval;
-        self.gaps > MAX_GAPS && is_lasting && self.harmful_gap_ended_at.is_some_and(is_recent)
+        self.gaps > MAX_TOLERATED_GAPS
+            && is_lasting
+            && self.harmful_gap_ended_at.is_some_and(is_recent)
     }
 
-    /// Reports that new leases wait, unless an earlier report has announced a wait until now. If
-    /// confirmations can end the wait of a term, it is reported only after the takeover time.
+    /// Emits the event that new leases are held back because the store may have lost some, unless
+    /// an earlier event already covers this moment.
     pub(crate) fn report(
         &mut self,
         wait: LeaseWait,
@@ -63,15 +82,25 @@ impl WaitMonitor {
         time: HybridTimestamp,
         step: &mut Step<'_>,
     ) {
-        let is_long = lost
+        // If only the holders that the driver knows can have lost leases, the wait ends as soon as
+        // they all report a new batch, which is usually quick. So the operator is only told of such
+        // a wait when it has lasted for the takeover time. The test
+        // `driver_adopts_the_batch_of_another_writer` reaches this.
+        let is_worth_reporting = lost
             .wait
             .as_ref()
             .is_none_or(|wait| wait.unknown_until.is_some())
             || HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover);
-        // While the store does not answer, the end of the wait is not known.
-        let is_confirmed = step.now < lost.confirmation.answered_at + step.timings.takeover
+        // The event says how long new leases are held back. With several drivers, that time keeps
+        // growing during an acknowledgement gap, so the event is only emitted once the store
+        // acknowledges writes again.
+        let is_end_known = step.now < lost.confirmation.answered_at + step.timings.takeover
             || !step.has_other_drivers();
-        if is_long && is_confirmed && step.now >= self.reported_until && !wait.remaining.is_zero() {
+        if is_worth_reporting
+            && is_end_known
+            && step.now >= self.reported_until
+            && !wait.remaining.is_zero()
+        {
             self.reported_until = step.now + wait.remaining;
             step.recorder.outages.record_wait(time.time());
             step.emit(DriverEvent::WaitingForLostLeases(wait));
@@ -92,7 +121,7 @@ mod tests {
         let mut is_repeated_after_gap = |second, have_leases_expired| {
             let now = LocalTime::ZERO + Duration::from_secs(second);
             monitor.record_gap(now, have_leases_expired, &timings);
-            monitor.is_repeated(now, &timings)
+            monitor.has_repeated_gaps(now, &timings)
         };
         assert!(!is_repeated_after_gap(10, true));
         assert!(!is_repeated_after_gap(14, false));

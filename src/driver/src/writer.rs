@@ -1,7 +1,12 @@
-//! [`BatchWriter`]: when a driver may write its next batch, and in which form.
+//! Decides when the active driver may write its next batch, and whether as a snapshot or as a
+//! delta.
 //!
-//! A batch that is too large for the store must not end the renewals. So the writer tries smaller
-//! forms, each at once:
+//! Every grant, renewal and denial reaches the store in this way: `renewal.rs` plans the changes,
+//! and the [`BatchWriter`] turns the plan into a write. Only one write is pending at a time, and
+//! after a failure the next one is delayed.
+//!
+//! A batch that is too large for the store must not end the renewals. So the writer *falls back* to
+//! smaller forms, and tries each without a delay:
 //!
 //! | too large | next attempt |
 //! |---|---|
@@ -27,7 +32,8 @@ use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents
 use crate::ledger::next_batch::{NextBatch, WriteDetails};
 use crate::renewal::RenewalPlan;
 
-/// Time after which a writer tries the form of the settings again.
+/// How long the writer keeps to a smaller form after a batch was too large for the store. Then it
+/// tries the configured format and layout again.
 const FALLBACK_DURATION: Duration = Duration::from_secs(30);
 
 /// The batch writes of a driver. At most one is pending.
@@ -35,44 +41,59 @@ const FALLBACK_DURATION: Duration = Duration::from_secs(30);
 pub(crate) struct BatchWriter {
     /// Whether the next batch must be a snapshot.
     pub snapshot_requested: bool,
-    /// Whether a batch has stored the waits since the leases were read. Standbys may have missed
-    /// the earlier ones.
+    /// Whether this driver has stored the [`Waits`] (the timings that all drivers must respect)
+    /// with a batch since it last read the leases from the store. Until it has, it adds them to
+    /// each batch write.
     pub has_stored_waits: bool,
-    /// Whether another batch is planned as soon as the pending one is stored.
+    /// Whether the next batch is planned as soon as the reply to the pending write arrives,
+    /// without waiting for a tick.
     pub is_next_due: bool,
-    /// Whether a batch must be written, in order to find out if the store still has the last one.
+    /// Whether the store seems to have been restored from a backup. To find out, the driver writes
+    /// a batch even without changes: that write fails with a conflict if the store has lost the
+    /// previous batch.
     pub is_loss_suspected: bool,
-    /// When the last batch was acknowledged or read.
+    /// When the store acknowledged the last batch, or when the driver read that batch from the
+    /// store.
     pub stored_at: LocalTime,
-    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is
-    /// no snapshot.
+    /// The format that the driver asked for when the stored snapshot was written, even if the
+    /// encoder had to use another one. `None` if there is no snapshot.
     snapshot_format: Option<Format>,
     /// Number of leases changed by the deltas since the last snapshot.
     changed_since_snapshot: usize,
-    /// Size of the stored leases in the naive format, bytes.
+    /// The size in bytes that the stored leases would have in the `naive` format. Each size record
+    /// includes it for comparison.
     naive_bytes: u64,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
-    /// Number of successive failed writes. Those within half a lease interval of the first count
-    /// as one.
+    /// The number of writes that have failed in a row, which sets the back-off. All failures in
+    /// the first half of a lease interval count as one, so that retries stay quick while they can
+    /// still save the leases.
     failures: u32,
-    /// No batch is written before this time.
+    /// The end of the back-off after a failed write. No batch is written before this time.
     retry_at: LocalTime,
-    /// The first write since the last stored batch.
+    /// The oldest write since the last stored batch, whether it is pending or has failed. `None`
+    /// if the last write was stored.
     first_unstored: Option<SentWrite>,
+    /// Set for a while after the store has refused a batch as too large.
     fallback: Option<Fallback>,
 }
 
-/// How batches are written after one was too large.
+/// The smaller form in which batches are written after the store has refused one as too large.
 #[derive(Clone, Copy, Debug)]
 struct Fallback {
+    /// When to try the configured format and layout again. The fallback ends as soon as a batch is
+    /// stored at or after this time.
     until: LocalTime,
+    /// Whether `columnar` snapshots and deltas replace the configured format and layout.
     is_columnar: bool,
+    /// Whether even a `columnar` snapshot was too large.
     has_only_deltas: bool,
+    /// The maximum number of leases that one batch changes, if even a delta or the very first
+    /// snapshot was too large.
     max_changes: Option<u32>,
 }
 
-/// A write that was sent to the store.
+/// The times of a write that was sent to the store.
 #[derive(Clone, Copy, Debug)]
 struct SentWrite {
     sent_at: LocalTime,
@@ -80,7 +101,7 @@ struct SentWrite {
 }
 
 impl BatchWriter {
-    /// Continues from leases that were read from the store.
+    /// Takes the stored leases as the base of the next write, after a takeover or a write conflict.
     pub(crate) fn load(&mut self, stored: &StoreContents, now: LocalTime) {
         self.is_loss_suspected = false;
         self.stored_at = now;
@@ -102,48 +123,53 @@ impl BatchWriter {
         })
     }
 
-    /// Whether no write is pending or has just failed.
+    /// Whether a batch may be written now: no write is pending, and the back-off after a failed one
+    /// is over.
     pub(crate) fn may_write(&self, now: LocalTime) -> bool {
         !self.is_pending() && now >= self.retry_at
     }
 
-    /// Whether the last write has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.failures > 0
     }
 
-    /// The number of leases that the next batch should change at most.
+    /// The maximum number of leases that the next batch should change. `None` unless a batch was
+    /// recently too large for the store.
     pub(crate) fn max_changes(&self) -> Option<u32> {
         self.fallback?.max_changes
     }
 
-    /// Whether the stored leases are too many for a snapshot.
+    /// Whether the store has recently refused even a `columnar` snapshot as too large, so that only
+    /// deltas are written.
     pub(crate) fn has_only_deltas(&self) -> bool {
         self.fallback
             .is_some_and(|fallback| fallback.has_only_deltas)
     }
 
-    /// Time of the first write since the last stored batch.
+    /// Since when the driver has been trying to store a batch. `None` if its last write was stored.
     pub(crate) fn unstored_since(&self) -> Option<LocalTime> {
         self.first_unstored.map(|write| write.sent_at)
     }
 
-    /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive
-    /// later and succeed.
+    /// The timestamp of the oldest batch that was sent but is not known to be stored. A refused
+    /// batch counts too, because a copy of its write can arrive later and succeed. The driver's
+    /// heartbeats must not carry a later time, because readers conclude from a heartbeat that all
+    /// earlier batches are stored.
     pub(crate) fn unstored_batch_time(&self) -> Option<HybridTimestamp> {
         self.first_unstored.map(|write| write.batch_time)
     }
 
-    /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
-    /// heartbeats, so that another driver takes over, which may reach the store.
+    /// Whether the driver has failed to store a batch for two lease intervals. It then stops its
+    /// heartbeats, so that a standby takes over, whose writes may succeed.
     pub(crate) fn is_stuck(&self, now: LocalTime, timings: &Timings) -> bool {
         inject!(HeartbeatWhenStuck, return false);
         self.unstored_since()
             .is_some_and(|since| now >= since + timings.stuck_after())
     }
 
-    /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on.
-    /// The write also stores `waits`, if they are given.
+    /// Chooses the encoding of a planned batch, and returns the write for the store. That write is
+    /// pending until [`take_pending`](Self::take_pending). If `waits` is given, the write also
+    /// stores these timings for the other drivers.
     pub(crate) fn begin(
         &mut self,
         next: NextBatch,
@@ -181,8 +207,10 @@ impl BatchWriter {
         let has_format = self.snapshot_format.is_some_and(|stored| {
             stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
         });
-        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have
-        // changed more leases than there are. Renewals replace each other, so they add to neither.
+        // A reader must apply all deltas since the last snapshot. So a new snapshot is due when
+        // there are `snapshot_every` of them, or when they have changed more leases than the batch
+        // has. A delta that only renews takes the place of the previous such delta, so renewals
+        // don't add up.
         let needs_snapshot = self.snapshot_requested
             || !has_format
             || next.stored().next_index(next.changed()) >= storage.snapshot_every.into()
@@ -194,7 +222,8 @@ impl BatchWriter {
         }
     }
 
-    /// Size of the stored leases `old` in the naive format after the changes of a plan, bytes.
+    /// The size in bytes that the leases would have in the `naive` format once `plan` is applied to
+    /// the stored batch `old`. Only the changed leases are read.
     fn naive_bytes_after(&self, old: &LeaseBatch, plan: &RenewalPlan) -> u64 {
         let mut bytes = self.naive_bytes;
         for (group, change) in plan.changes.leases().iter() {
@@ -203,22 +232,26 @@ impl BatchWriter {
                     .candidate()
                     .map(|candidate| old.dictionary().name(candidate));
                 inject!(NaiveSizeKeepsCandidate, let candidate = None);
-                bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
+                bytes -= naive_lease_size(old.dictionary().node(row.holder()).1, candidate);
             }
             if let Some(new) = change {
-                bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
+                bytes += naive_lease_size(&new.holder_name, new.proposed_candidate.as_ref());
             }
         }
         bytes
     }
 
-    /// Returns the plan of the pending write, because its reply has arrived.
+    /// Ends the pending write and returns its plan. Call it when the store's final reply has
+    /// arrived.
     pub(crate) fn take_pending(&mut self) -> Option<RenewalPlan> {
         self.pending.take()
     }
 
     pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog, now: LocalTime) {
-        // The leases were just renewed, so there is time for attempts that fail.
+        // The writer has used a smaller form since a batch was too large. After `FALLBACK_DURATION`
+        // it tries a snapshot in the configured format again, which may fit by then. It does so
+        // right after a stored batch, when the leases have just been renewed and can outlast some
+        // failed attempts. See the test `batches_that_fit_only_as_columnar_are_stored_so`.
         if self
             .fallback
             .take_if(|fallback| now >= fallback.until)
@@ -244,8 +277,9 @@ impl BatchWriter {
         }
     }
 
-    /// Chooses a smaller form for the next batches. If there is one, the next attempt is due at
-    /// once. Call it after [`on_failed`](Self::on_failed).
+    /// Chooses a smaller form for the next batches, after the store has refused `write` as too
+    /// large. If there is a smaller form, the back-off is cancelled, so call this after
+    /// [`on_failed`](Self::on_failed).
     pub(crate) fn on_too_large(&mut self, write: &BatchWrite, now: LocalTime) {
         let fallback = self.fallback.get_or_insert(Fallback {
             until: now + FALLBACK_DURATION,
@@ -255,16 +289,28 @@ impl BatchWriter {
         });
         let is_delta = write.record_kind == RecordKind::Delta;
         if !is_delta && write.format != Format::Columnar {
+            // The whole batch is too large in the configured format, but may fit in the smallest
+            // one. See the test `batches_that_fit_only_as_columnar_are_stored_so`.
             fallback.is_columnar = true;
         } else if !is_delta && self.snapshot_format.is_some() {
+            // No snapshot of these leases fits, but deltas on top of the stored snapshot can still
+            // renew them. See the test `tables_above_an_unknown_limit_cost_no_old_lease`.
             fallback.has_only_deltas = true;
             self.snapshot_requested = false;
         } else {
+            // A delta was too large, or the very first snapshot, so the changes must be spread over
+            // several batches. See the test
+            // `leases_without_room_for_a_snapshot_outlast_a_takeover_and_can_be_dropped`.
             let changed = write.changed.len() as u32;
             let tried = fallback.max_changes.map_or(changed, |max| max.min(changed));
             fallback.max_changes = Some((tried / 4).max(1));
-            // Some changes can't wait, and a snapshot with them may be smaller than their delta.
+            // `max_changes` does not limit all changes. For example, when a node has crashed, the
+            // next renewal must give each of its leases an expiration of its own. A snapshot may
+            // then be smaller than the delta, so one is tried next. If snapshots have been too
+            // large before, that is only the last resort.
             self.snapshot_requested |= !fallback.has_only_deltas || tried <= 1;
+            // The refused batch was already down to one change, so there is no smaller form. The
+            // next attempt waits for the usual back-off.
             if tried <= 1 {
                 return;
             }
@@ -273,8 +319,10 @@ impl BatchWriter {
         self.is_next_due = true;
     }
 
-    /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles
-    /// with each failure, up to an eighth of the lease interval.
+    /// Starts the back-off after a failed write.
+    ///
+    /// For half a lease interval, a retry can still renew the leases in time, so the delay is only
+    /// half a tick. After that it doubles with each failure, up to an eighth of the lease interval.
     pub(crate) fn on_failed(&mut self, plan: &RenewalPlan, now: LocalTime, timings: &Timings) {
         self.snapshot_requested |= plan.cause.snapshot;
         let is_urgent = self
@@ -286,7 +334,7 @@ impl BatchWriter {
     }
 }
 
-/// Size of a lease in the naive format, bytes.
-fn row_size(holder: &NodeName, candidate: Option<&NodeName>) -> u64 {
+/// The size in bytes of one lease in the `naive` format.
+fn naive_lease_size(holder: &NodeName, candidate: Option<&NodeName>) -> u64 {
     naive_row_size(holder.len(), candidate.map(|name| name.len())) as u64
 }

@@ -1,5 +1,7 @@
-//! An exhaustive model of leases when the store is restored from a backup. It runs no code of the
-//! product.
+//! Checks the rules in `ledger/lost.rs` on a small model, by trying every order of events in which
+//! the store is restored from a backup. The model runs no code of the product. Some tests show that
+//! the rules are safe, and the others that each rule is needed, because the model finds two servers
+//! without it.
 //!
 //! The model has one partition, two drivers, two nodes, and one restore to any earlier contents. At
 //! first node 0 serves a fresh lease of driver 0. Node 1 joins with its first lease, so a backup
@@ -7,19 +9,24 @@
 //! nodes can be late, reordered or lost. Run the tests with `--nocapture` to see the numbers of
 //! states and the counterexamples.
 //!
+//! Time passes in **ticks**. A **gap** is always an acknowledgement gap here: the store has
+//! acknowledged no request of a driver for at least the takeover time. A node **confirms** a batch
+//! by reporting that it has applied it. With that, it reports `held_until`, the expiration of a
+//! lease that it was serving and that a later batch has removed or shortened.
+//!
 //! # Rules
 //!
 //! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and during a
-//!   long gap in the store's replies. During the wait it prolongs an unexpired lease, but grants
-//!   none. The wait lasts for the longest lease that the driver knows of. In a new generation that
-//!   is the longest possible one.
+//!   long gap. During the wait it prolongs an unexpired lease, but grants none. The wait lasts for
+//!   the longest lease that the driver knows of. In a new generation that is the longest possible
+//!   one.
 //! * After a conflict, the wait ends earlier: when the holders that the driver knows have confirmed
 //!   a batch written since, and their `held_until` has passed.
 //! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only
 //!   the lease that it is serving. It refuses any other lease, even if later batches prolong it.
-//! * A **short gap** is shorter than a takeover and a lease. It begins no term. The driver waits
-//!   only if the lease was still valid when it sent the last acknowledged request. The holder's
-//!   confirmation ends that wait too.
+//! * A **short gap** is shorter than the takeover time plus one lease. It begins no term. The
+//!   driver waits only if the lease was still valid when it sent the last acknowledged request. The
+//!   holder's confirmation ends that wait too.
 //! * A short gap does begin a term if a pending write replaces such a lease. The race that needs
 //!   this rule is shorter than a tick, so a unit test of the ledger covers it.
 //!
@@ -44,111 +51,143 @@ const LEASE_TICKS: u8 = 3;
 const TAKEOVER_TICKS: u8 = 2;
 const LONG_LEASE_TICKS: u8 = 5;
 
-/// In a gap of this length, another driver can take over and end its wait.
+/// If the store acknowledges no request of a driver for this long, another driver can have taken
+/// over, ended its wait for lost leases, and granted a lease.
 const LONG_GAP_TICKS: u8 = TAKEOVER_TICKS + LEASE_TICKS;
 
-/// The slots of a driver's pending requests.
+/// A driver can have one read or write pending, and one heartbeat. These two constants are their
+/// indexes in `Driver::pending`.
 const READ_OR_WRITE: usize = 0;
 const HEARTBEAT: usize = 1;
 
 const ONE_SERVER: &str = "guards of two nodes are never valid together";
 const TOKEN_ORDER: &str = "the served token never goes back";
 
-/// A hybrid timestamp. Only the order matters, so each write and each takeover takes the next
-/// number.
+/// Stands for a timestamp of cluster time. Only the order of timestamps matters in the model, so
+/// each write and each takeover simply takes the next number.
 type Timestamp = u8;
 
-/// The rules, the assumption about the store, and the bounds.
+/// One variant of the model: which safety rules the drivers and nodes follow, how the store is
+/// restored, and how far the search goes. Each test changes a few fields of [`PROTOCOL`].
 #[derive(Clone, Copy)]
 struct Protocol {
+    /// Whether a node refuses a lease that it was not serving when the term changed.
     has_terms: bool,
+    /// Whether a node reports until when it has held a lease that a later batch has removed or
+    /// shortened.
     uses_held_until: bool,
-    doubt: Doubt,
+    gap_detection: GapDetection,
     early_end: EarlyEnd,
     short_gap: ShortGap,
     restore: Restore,
     has_restarts: bool,
     may_lengthen_leases: bool,
+    /// The largest timestamp that a run can reach. Each write and each takeover uses up one
+    /// timestamp, so this limits their total number.
     max_timestamp: Timestamp,
     max_ticks: u8,
-    /// The store executes and acknowledges all other requests at once.
+    /// The limit on slow requests in one run. The store executes a slow request late, repeatedly
+    /// or never. It executes and acknowledges all other requests at once.
     max_slow_requests: u8,
 }
 
-/// The epoch is doubtful if this interval is at least the takeover time.
+/// How a driver notices that a standby may have replaced it, in a takeover that a restore has
+/// erased. It suspects this if one of the times below is at least the takeover time.
 #[derive(Clone, Copy, PartialEq)]
-enum Doubt {
+enum GapDetection {
     Never,
-    /// From the last acknowledgement until now.
+    /// The driver measures the time since the store's last acknowledgement arrived.
     AckGap,
-    /// From the last acknowledgement until now, or between the sending of two requests that are
-    /// acknowledged in succession.
+    /// The driver measures the time since the store's last acknowledgement arrived, and also the
+    /// time from sending one acknowledged request to sending the next.
     AckOrSendGap,
 }
 
-/// The confirmations that end a wait early.
+/// When a driver may end its wait for lost leases early, because certain nodes have confirmed a new
+/// batch by reporting that they have applied it.
 #[derive(Clone, Copy, PartialEq)]
 enum EarlyEnd {
-    /// The confirmations of the nodes in the store, in any wait.
+    /// Any wait ends when all nodes that the store lists have confirmed. This is unsafe, because a
+    /// restore can remove a node from that list while it holds a lease.
     KnownNodes,
-    /// The confirmations of the known holders, except after a takeover.
+    /// A wait ends when the holders that the driver knows have confirmed, unless the driver has
+    /// just taken over. This is unsafe if the store has acknowledged nothing for a long time.
     HoldersAfterAnyGap,
-    /// The confirmations of the known holders, except after a takeover or a gap of
-    /// [`LONG_GAP_TICKS`].
+    /// A wait ends when the holders that the driver knows have confirmed, unless the driver has
+    /// just taken over, or its last acknowledged request was sent [`LONG_GAP_TICKS`] ago. This is
+    /// the rule of the product.
     HoldersAfterShortGap,
 }
 
-/// What a driver does about a gap that is shorter than [`LONG_GAP_TICKS`].
+/// What a driver does if the store has acknowledged none of its requests for the takeover time, but
+/// for less than [`LONG_GAP_TICKS`]. Another driver may then have prolonged the lease, but can't
+/// have granted a new one.
 #[derive(Clone, Copy, PartialEq)]
 enum ShortGap {
-    /// It begins a term and its wait, whatever the lease is.
+    /// The driver always begins a term and its wait, even if the lease had expired long before.
     BeginsTerm,
-    /// It waits if another driver may have found a valid lease in the store.
+    /// The driver delays the next lease only if the present one was still valid when the
+    /// acknowledgements stopped, because only then can another driver have prolonged it. This is
+    /// the rule of the product.
     DelaysValidLeases,
 }
 
+/// How the store is restored from the backup.
 #[derive(Clone, Copy, PartialEq)]
 enum Restore {
-    /// Takes no time. Replies of the old store that are in flight are lost.
+    /// The restore takes no time, and the replies that are on their way at that moment are lost. At
+    /// other times, a reply can be delayed without limit.
     DropsReplies,
-    /// Takes at least one tick. Each reply, also an earlier one, takes at most one tick or is lost.
+    /// The store is offline for at least one tick. Each reply, whenever it was sent, arrives within
+    /// one tick or is lost.
     OutlastsReplies,
-    /// `leasehold restore`: all drivers end. The next ones may wait for the longest possible lease.
+    /// The restore begins a new generation, as `leasehold restore` does, so all drivers end. With
+    /// `waits_for_longest`, the next drivers wait for the longest possible lease, not just for the
+    /// lease interval in the backup.
     NewGeneration { waits_for_longest: bool },
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Lease {
     holder: u8,
+    /// The fencing token, which is the timestamp of the grant. A renewal keeps it.
     token: Timestamp,
     ticks_left: u8,
 }
 
-/// The contents of the store.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
-struct Record {
+struct StoreContents {
     epoch: Timestamp,
     written_at: Timestamp,
     lease: Lease,
+    /// Whether the store lists node 1, which joins the cluster when it gets its first lease.
     has_node_1: bool,
     has_long_leases: bool,
-    /// Whether a driver must still wait for the longest leases of an earlier generation.
+    /// Whether a driver that takes over must wait for [`LONG_LEASE_TICKS`], because nodes could
+    /// still hold so long a lease from the previous generation. The first grant clears this.
     waits_for_longest: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Request {
-    write: Option<Record>,
-    /// Ticks since the first copy was sent.
+    /// The contents that the request writes. `None` for a read or a heartbeat.
+    write: Option<StoreContents>,
+    /// The ticks since the driver first sent this request.
     age: u8,
-    /// Whether it was sent at least the takeover time after the last acknowledged request.
+    /// Whether the driver sent this request at least the takeover time after it had sent the last
+    /// acknowledged one. A standby may have taken over between the two.
     has_send_gap: bool,
-    /// The reply in flight: the contents of the store after the request.
-    reply: Option<Record>,
+    /// The reply that is on its way to the driver, if there is one. It has the contents of the
+    /// store after the request was executed.
+    reply: Option<StoreContents>,
+    /// Whether a tick has passed since the store sent the reply. If the reply has not arrived by
+    /// the next tick, it is lost. This is only set with [`Restore::OutlastsReplies`].
     is_reply_late: bool,
 }
 
-/// The wait for one node after a short gap.
+/// A driver's wait for one holder after a short acknowledgement gap, in which another driver may
+/// have prolonged that holder's lease. The holder can shorten the remaining `ticks` by applying a
+/// batch that is later than `since`.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct GapWait {
     since: Timestamp,
@@ -158,27 +197,35 @@ struct GapWait {
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Batch {
     time: Timestamp,
-    /// Unique among all drivers.
+    /// The term in which the driver has sent this batch. No two terms have the same number, even
+    /// if they are of different drivers.
     term: u8,
     lease: Lease,
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Driver {
-    known: Record,
+    /// The contents of the store, as this driver has last written or read them.
+    known: StoreContents,
     batch_time: Timestamp,
-    /// A term gets its number with its first batch.
+    /// The number of the driver's current term. It is `None` from the start of a term until its
+    /// first batch is sent, which takes the next free number.
     term: Option<u8>,
+    /// When the wait for lost leases began. A node can shorten that wait only by applying a batch
+    /// with a later timestamp.
     wait_since: Timestamp,
-    /// Remaining ticks of the wait for each node. A confirmation shortens them to the node's
-    /// `held_until`.
+    /// For each node, the ticks for which the driver must still wait because that node could hold
+    /// a lease that the store has lost. When the node applies a batch from after `wait_since`, its
+    /// entry shrinks to the node's `held_ticks`.
     wait_ticks: [u8; 2],
-    /// Remaining ticks of the wait that no confirmation shortens.
+    /// The ticks for which the driver must still wait because nodes that it does not know may hold
+    /// a lost lease. No report of a node shortens them.
     unknown_ticks: u8,
     gap_waits: [GapWait; 2],
-    /// Ticks since the known lease has expired.
+    /// The ticks since the lease in `known` has expired, or 0 while it is valid.
     expired_ticks: u8,
     ticks_since_ack: u8,
+    /// The ticks since the driver sent the newest request that the store has acknowledged.
     ticks_since_acked_send: u8,
     pending: [Option<Request>; 2],
 }
@@ -186,10 +233,14 @@ struct Driver {
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Node {
     batch: Batch,
+    /// Whether the node refuses the lease in `batch`, because it was not serving that lease when
+    /// the term changed.
     is_refused: bool,
-    /// Ticks until `held_until`.
+    /// The ticks that are left of a lease which the node was serving when a batch removed or
+    /// shortened it. The product reports this as `held_until`.
     held_ticks: u8,
-    /// Ticks until the last guard ends. A node gives a guard whenever it can.
+    /// The ticks until the deadline of the node's last guard. The model assumes the worst case, in
+    /// which a node gives out a guard whenever it may, and each request runs until its deadline.
     guard_ticks: u8,
 }
 
@@ -199,25 +250,28 @@ struct State {
     last_term: u8,
     ticks: u8,
     slow_requests: u8,
-    store: Record,
+    store: StoreContents,
     ticks_until_takeover: u8,
-    backup: Option<Record>,
+    backup: Option<StoreContents>,
     is_restored: bool,
     is_store_down: bool,
-    /// A copy of the write whose conditions hold in the backup. It stays in flight after the
-    /// reply.
-    stale_write: Option<Record>,
-    /// `None` is a standby.
+    /// A copy of a write that the network has duplicated, and can deliver after the restore. The
+    /// driver sent the write when the store had the contents of the backup, so the restored store
+    /// would accept it.
+    late_write: Option<StoreContents>,
+    /// The state of each driver that considers itself active. A standby is `None`.
     drivers: [Option<Driver>; 2],
-    /// Each node can receive each of these at any time, or never.
+    /// The batches that drivers have sent. Each node can receive each of them at any time, or
+    /// never.
     batches: Vec<Batch>,
     nodes: [Node; 2],
     max_served_token: Timestamp,
 }
 
+/// The request that a driver decides to send to the store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Plan {
-    /// Takes the epoch at once, and sends a read.
+    /// The driver becomes the owner of the epoch at once, and sends a request to read the lease.
     TakeOver,
     Heartbeat,
     /// Writes the lease unchanged, so that the nodes have a batch to confirm.
@@ -228,18 +282,19 @@ enum Plan {
     GrantTo(u8),
 }
 
-/// The first field is the index of the driver, or of the node for `Apply`.
+/// One step of the model. The first field is the index of the driver, or of the node for `Apply`.
+/// The second field of `Execute` and `Reply` is the index of the request in `Driver::pending`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Tick,
     BackUp,
     Restore,
-    ExecuteStaleWrite,
+    ExecuteLateWrite,
     /// The process of a driver ends. It starts again as a standby.
     Restart(usize),
-    /// Sends a slow request.
+    /// A driver sends a slow request, which the store executes in a later step, or never.
     Send(usize, Plan),
-    /// `Send`, `Execute` and `Reply` in one step.
+    /// A driver sends a request, the store executes it, and the reply arrives, all in one step.
     Call(usize, Plan),
     /// The store executes a copy of a pending request.
     Execute(usize, usize),
@@ -254,7 +309,7 @@ fn count_down(ticks: &mut u8) {
     *ticks = ticks.saturating_sub(1);
 }
 
-impl Record {
+impl StoreContents {
     fn lease_ticks(&self) -> u8 {
         if self.has_long_leases {
             LONG_LEASE_TICKS
@@ -271,7 +326,9 @@ impl Driver {
             || self.gap_waits.iter().any(|wait| wait.ticks > 0)
     }
 
-    /// Whether a wait can't end early until the driver writes a batch.
+    /// Whether the driver is waiting because a node could hold a lost lease, and has written no
+    /// batch since that wait began. The node can only shorten the wait by applying a batch from
+    /// after its beginning.
     fn needs_batch_to_confirm(&self) -> bool {
         let lacks_batch = |wait: &GapWait| wait.ticks > 0 && self.batch_time <= wait.since;
         (self.wait_ticks != [0; 2] && self.batch_time <= self.wait_since)
@@ -300,8 +357,8 @@ impl State {
         visit(&mut self.store.lease);
         self.backup
             .iter_mut()
-            .chain(&mut self.stale_write)
-            .for_each(|record| visit(&mut record.lease));
+            .chain(&mut self.late_write)
+            .for_each(|contents| visit(&mut contents.lease));
         self.batches
             .iter_mut()
             .for_each(|batch| visit(&mut batch.lease));
@@ -311,13 +368,16 @@ impl State {
         for driver in self.drivers.iter_mut().flatten() {
             visit(&mut driver.known.lease);
             for request in driver.pending.iter_mut().flatten() {
-                let records = request.write.iter_mut().chain(&mut request.reply);
-                records.for_each(|record| visit(&mut record.lease));
+                let copies = request.write.iter_mut().chain(&mut request.reply);
+                copies.for_each(|contents| visit(&mut contents.lease));
             }
         }
     }
 
-    /// Whether the existing leases can't violate a property, whichever of them are served.
+    /// Whether safety holds for the rest of the run if no driver writes again, whichever batches
+    /// still reach the nodes. That is so if all unexpired leases in the store, the drivers, the
+    /// nodes and the network have the same token, no later token was served, and only the holder of
+    /// that lease has a guard left.
     fn has_no_rival_leases(&mut self) -> bool {
         let (nodes, min_token) = (self.nodes, self.max_served_token);
         let (mut token, mut is_safe) = (None, true);
@@ -330,7 +390,8 @@ impl State {
         is_safe && nodes.iter().any(|node| node.guard_ticks == 0)
     }
 
-    /// Returns the slot of the request.
+    /// Lets driver `index` send the request for `plan`. Returns the index of the request in
+    /// `Driver::pending`, or `None` if the driver is a standby.
     fn send(&mut self, index: usize, plan: Plan) -> Option<usize> {
         self.clock += u8::from(plan != Plan::Heartbeat);
         if plan == Plan::TakeOver {
@@ -341,22 +402,22 @@ impl State {
             driver.batch_time = self.clock;
         }
         let driver = self.drivers[index].as_mut()?;
-        let (mut record, mut request) = (driver.known, Request::default());
-        record.written_at = self.clock;
-        record.has_long_leases |= plan == Plan::Lengthen;
+        let (mut contents, mut request) = (driver.known, Request::default());
+        contents.written_at = self.clock;
+        contents.has_long_leases |= plan == Plan::Lengthen;
         if plan != Plan::Rewrite {
-            record.lease.ticks_left = record.lease_ticks();
+            contents.lease.ticks_left = contents.lease_ticks();
         }
         if let Plan::GrantTo(holder) = plan {
-            record.lease.holder = holder;
-            record.lease.token = self.clock;
-            record.has_node_1 |= holder == 1;
-            record.waits_for_longest = false;
+            contents.lease.holder = holder;
+            contents.lease.token = self.clock;
+            contents.has_node_1 |= holder == 1;
+            contents.waits_for_longest = false;
         }
-        request.write = (!matches!(plan, Plan::TakeOver | Plan::Heartbeat)).then_some(record);
+        request.write = (!matches!(plan, Plan::TakeOver | Plan::Heartbeat)).then_some(contents);
         request.has_send_gap = driver.ticks_since_acked_send >= TAKEOVER_TICKS;
         if self.backup == Some(driver.known) {
-            self.stale_write = self.stale_write.or(request.write);
+            self.late_write = self.late_write.or(request.write);
         }
         let slot = usize::from(plan == Plan::Heartbeat);
         driver.pending[slot] = Some(request);
@@ -372,7 +433,7 @@ impl State {
             self.ticks_until_takeover = TAKEOVER_TICKS;
         }
         let contents = if slot == HEARTBEAT {
-            Record::default()
+            StoreContents::default()
         } else {
             self.store
         };
@@ -389,7 +450,9 @@ impl State {
 }
 
 impl Protocol {
-    /// Begins a wait after a takeover, after a conflict, or because of a gap.
+    /// Begins a term and its wait for lost leases. A driver does that after a takeover, after a
+    /// conflict, or because the store has acknowledged nothing for too long. `early_end` decides
+    /// which nodes can shorten the wait.
     fn begin_wait(&self, driver: &mut Driver, clock: Timestamp, has_taken_over: bool) {
         driver.term = None;
         driver.wait_since = clock;
@@ -399,28 +462,30 @@ impl Protocol {
         } else {
             known.lease_ticks()
         };
-        let is_whole = match self.early_end {
+        let is_whole_wait = match self.early_end {
             EarlyEnd::KnownNodes => false,
             EarlyEnd::HoldersAfterAnyGap => has_taken_over,
             EarlyEnd::HoldersAfterShortGap => {
                 has_taken_over || driver.ticks_since_acked_send >= LONG_GAP_TICKS
             }
         };
-        if is_whole {
+        if is_whole_wait {
             driver.unknown_ticks = driver.unknown_ticks.max(ticks);
             driver.wait_ticks = [0; 2];
         } else if self.early_end == EarlyEnd::KnownNodes {
             driver.wait_ticks = [ticks, if known.has_node_1 { ticks } else { 0 }];
         } else {
             let written = driver.pending[READ_OR_WRITE].and_then(|request| request.write);
-            for record in written.into_iter().chain([known]) {
-                driver.wait_ticks[usize::from(record.lease.holder)] =
-                    ticks.max(record.lease_ticks());
+            for contents in written.into_iter().chain([known]) {
+                driver.wait_ticks[usize::from(contents.lease.holder)] =
+                    ticks.max(contents.lease_ticks());
             }
         }
     }
 
-    /// Handles a gap in the store's replies, while it lasts and when it ends.
+    /// Makes new leases wait, because the store has acknowledged no request of the driver for the
+    /// takeover time. It is called after each step while this acknowledgement gap lasts, and can be
+    /// called again by the reply that ends it.
     fn on_gap(&self, driver: &mut Driver, clock: Timestamp) {
         if self.short_gap == ShortGap::BeginsTerm
             || driver.ticks_since_acked_send >= LONG_GAP_TICKS
@@ -430,16 +495,17 @@ impl Protocol {
         }
         let known = driver.was_lease_valid().then_some(driver.known);
         let written = driver.pending[READ_OR_WRITE].and_then(|request| request.write);
-        let written = written.filter(|record| record.lease.ticks_left > 0);
-        for record in known.into_iter().chain(written) {
-            driver.gap_waits[usize::from(record.lease.holder)] = GapWait {
+        let written = written.filter(|contents| contents.lease.ticks_left > 0);
+        for contents in known.into_iter().chain(written) {
+            driver.gap_waits[usize::from(contents.lease.holder)] = GapWait {
                 since: clock,
-                ticks: record.lease_ticks(),
+                ticks: contents.lease_ticks(),
             };
         }
     }
 
-    /// Counts a tick, but only as far as any rule can tell the difference.
+    /// Adds a tick to a counter, but stops at the largest threshold with which a driver compares
+    /// such counters within `max_ticks`. Larger values would only add states that behave alike.
     fn count_up(&self, ticks: &mut u8) {
         let limit = if self.max_ticks >= LONG_GAP_TICKS {
             LONG_GAP_TICKS
@@ -449,10 +515,12 @@ impl Protocol {
         *ticks = limit.min(*ticks + 1);
     }
 
-    fn is_doubtful(&self, driver: &Driver) -> bool {
-        match self.doubt {
-            Doubt::Never => false,
-            Doubt::AckGap | Doubt::AckOrSendGap => driver.ticks_since_ack >= TAKEOVER_TICKS,
+    fn has_gap_since_ack(&self, driver: &Driver) -> bool {
+        match self.gap_detection {
+            GapDetection::Never => false,
+            GapDetection::AckGap | GapDetection::AckOrSendGap => {
+                driver.ticks_since_ack >= TAKEOVER_TICKS
+            }
         }
     }
 
@@ -492,8 +560,10 @@ impl Protocol {
         let driver = state.drivers[index].as_mut()?;
         let request = driver.pending[slot]?;
         let stored = request.reply?;
-        // `next_state` has checked the other conditions after the previous step.
-        if self.doubt == Doubt::AckOrSendGap && request.has_send_gap {
+        // A standby may have taken over between this request and the previous acknowledged one,
+        // even if their replies arrive close together. The time since the last reply needs no check
+        // here, because `next_state` checks it after each step.
+        if self.gap_detection == GapDetection::AckOrSendGap && request.has_send_gap {
             self.on_gap(driver, state.clock);
         }
         driver.ticks_since_ack = 0;
@@ -504,19 +574,21 @@ impl Protocol {
         }
         match request.write {
             Some(write) if write == stored => driver.batch_time = stored.written_at,
-            // A conflict.
+            // The write has conflicted: the store has other contents than the driver expected.
             Some(_) => {
                 driver.batch_time = driver.batch_time.max(stored.written_at);
                 self.begin_wait(driver, state.clock, false);
             }
-            // The read after a takeover.
+            // The request was the read with which a driver learns the lease after its takeover.
             None => {
                 driver.known = stored;
                 self.begin_wait(driver, state.clock, true);
             }
         }
         if stored.lease.token != driver.known.lease.token {
-            // A gap delays only the successor of the lease that it concerns.
+            // The store has another lease than the one that the driver knew. A `GapWait` only
+            // delays the replacement of its node's lease, so the driver drops it for the node that
+            // does not hold the stored lease.
             driver.gap_waits[1 - usize::from(stored.lease.holder)] = GapWait::default();
         }
         if stored.lease != driver.known.lease {
@@ -533,7 +605,8 @@ impl Protocol {
         Some(())
     }
 
-    /// Clears what no later step reads, so that equivalent states are equal.
+    /// Resets the fields that no later step can read. States that differ only in such fields then
+    /// compare as equal, which keeps the search small.
     fn forget_unused(&self, state: &mut State) {
         let is_last = state.clock == self.max_timestamp;
         let epochs = [
@@ -558,7 +631,7 @@ impl Protocol {
                 driver.wait_since = driver.wait_since.min(driver.batch_time);
             }
             for request in driver.pending.iter_mut().flatten() {
-                request.has_send_gap &= self.doubt == Doubt::AckOrSendGap;
+                request.has_send_gap &= self.gap_detection == GapDetection::AckOrSendGap;
             }
             let has_reply = request.is_some_and(|request| request.reply.is_some());
             let is_replaced = !has_reply && !epochs.contains(&Some(driver.known.epoch));
@@ -572,7 +645,7 @@ impl Protocol {
         if is_last && state.drivers == [None; 2] {
             state.store = Default::default();
             state.backup = None;
-            state.stale_write = None;
+            state.late_write = None;
             state.is_restored = true;
             state.is_store_down = false;
         }
@@ -593,7 +666,8 @@ impl Protocol {
         if self.uses_held_until && served.is_some() && is_shortened {
             node.held_ticks = node.held_ticks.max(old.lease.ticks_left);
         }
-        // The report arrives at once. A late or lost one would only make the wait longer.
+        // The node's report that it has applied this batch reaches the drivers at once. The model
+        // leaves out late and lost reports, because they would only make a driver wait longer.
         for driver in state.drivers.iter_mut().flatten() {
             if driver.term == Some(batch.term) && batch.time > driver.wait_since {
                 driver.wait_ticks[index] = driver.wait_ticks[index].min(node.held_ticks);
@@ -639,15 +713,16 @@ impl Model for Protocol {
             Action::Restore,
             state.backup.is_some_and(|backup| backup != state.store),
         );
-        let has_stale_write = state.is_restored && state.stale_write.is_some();
-        allow(Action::ExecuteStaleWrite, is_up && has_stale_write);
+        let has_late_write = state.is_restored && state.late_write.is_some();
+        allow(Action::ExecuteLateWrite, is_up && has_late_write);
         for (index, driver) in state.drivers.iter().enumerate() {
             allow(
                 Action::Restart(index),
                 self.has_restarts && driver.is_some(),
             );
-            // A replaced driver gets no replies. It could only step down, which equals doing
-            // nothing.
+            // The model lets the store execute no request of a driver that was replaced. A real
+            // store would refuse the request, and the driver would step down. That needs no step of
+            // its own, because any driver in the model is free to do nothing.
             let has_epoch = driver.is_some_and(|driver| driver.known.epoch == state.store.epoch);
             for (slot, request) in driver.iter().flat_map(|driver| driver.pending).enumerate() {
                 let Some(request) = request else { continue };
@@ -708,11 +783,12 @@ impl Model for Protocol {
                         .take_if(|_| self.restore == Restore::DropsReplies);
                 }
             }
-            Action::ExecuteStaleWrite => {
-                state.store = Record {
-                    // It is in the cluster record, which is another key.
+            Action::ExecuteLateWrite => {
+                state.store = StoreContents {
+                    // The late write leaves this flag as it is, because leasehold keeps it in the
+                    // cluster record, which a write of leases does not touch.
                     waits_for_longest: state.store.waits_for_longest,
-                    ..state.stale_write?
+                    ..state.late_write?
                 };
             }
             Action::Refuse(index) => {
@@ -734,19 +810,24 @@ impl Model for Protocol {
             Action::Apply(index, batch) => self.apply(&mut state, index, batch),
         }
         for driver in state.drivers.iter_mut().flatten() {
-            if self.is_doubtful(driver) {
+            if self.has_gap_since_ack(driver) {
                 self.on_gap(driver, state.clock);
             }
         }
-        // An early takeover is allowed where no restore can lose it. This merges states.
+        // After the one restore, or when no timestamp is left for a takeover, the model drops the
+        // rule that a standby waits for the takeover time. That can't hide a violation, because it
+        // only allows more steps, and it makes many states equal.
         if state.is_restored || state.clock == self.max_timestamp {
             state.ticks_until_takeover = 0;
         }
-        // The conditions of the stale write no longer hold.
+        // The restored store has changed, so it would refuse the late copy of a write, which is
+        // conditional on the contents of the backup.
         if previous.is_restored && action != Action::Tick && state.store != previous.store {
-            state.stale_write = None;
+            state.late_write = None;
         }
         self.forget_unused(&mut state);
+        // When no write can follow and the existing leases can't cause a violation, the search need
+        // not go on from here.
         let is_finished = state.clock == self.max_timestamp && state.has_no_rival_leases();
         (!is_finished).then_some(state)
     }
@@ -776,7 +857,8 @@ impl Model for Protocol {
         ];
         if self.max_ticks > LEASE_TICKS {
             properties.push(Property::sometimes("replacement", |_, state: &State| {
-                // The first write is a grant, a tick or more after the expiration.
+                // Node 1 serves a lease that was granted by the first write, at least a tick after
+                // the lease of node 0 had expired.
                 let is_fresh = |lease: Lease| (lease.token, lease.ticks_left) == (1, LEASE_TICKS);
                 state.ticks > LEASE_TICKS && state.served(1).is_some_and(is_fresh)
             }));
@@ -785,12 +867,15 @@ impl Model for Protocol {
     }
 }
 
-/// The rules of the product. The restore can be shorter than docs/ARCHITECTURE.md assumes, because
-/// the model has no paused driver, no deleted key and no second restore.
+/// The rules that leasehold follows, with the default bounds of the search.
+///
+/// The store is offline for only one tick during the restore, although docs/ARCHITECTURE.md demands
+/// the takeover time plus a lease interval and the skew. One tick is enough here, because the model
+/// has no paused driver, no deleted key and no second restore.
 const PROTOCOL: Protocol = Protocol {
     has_terms: true,
     uses_held_until: true,
-    doubt: Doubt::AckOrSendGap,
+    gap_detection: GapDetection::AckOrSendGap,
     early_end: EarlyEnd::HoldersAfterShortGap,
     short_gap: ShortGap::DelaysValidLeases,
     restore: Restore::OutlastsReplies,
@@ -801,7 +886,8 @@ const PROTOCOL: Protocol = Protocol {
     max_slow_requests: 1,
 };
 
-/// Searches until the first violation, or through all states.
+/// Applies `change` to the product's rules, and searches the model until it finds a violation or
+/// has seen all states.
 fn check(change: impl FnOnce(&mut Protocol)) -> impl Checker<Protocol> {
     let mut protocol = PROTOCOL;
     change(&mut protocol);
@@ -831,7 +917,9 @@ fn the_rules_are_safe_with_two_slow_requests() {
     .assert_properties();
 }
 
-/// Time for a takeover, a whole wait, a restore, and the return of the first driver.
+/// Makes a run long enough for a standby to take over and finish its wait for lost leases, and for
+/// a restore to give the epoch back to the first driver afterwards. Slow requests are left out,
+/// which keeps the search small.
 fn allow_long_gap(config: &mut Protocol) {
     config.has_restarts = true;
     config.max_ticks = 6;
@@ -864,8 +952,9 @@ fn the_rules_are_safe_with_a_slow_request_and_a_gap_after_the_expiration() {
     check(|config| config.max_ticks = LEASE_TICKS + TAKEOVER_TICKS).assert_properties();
 }
 
-/// The tick at which the driver may replace the lease of a crashed node, if the store answers only
-/// once in each takeover time.
+/// The first tick at which the driver may replace the lease of a crashed node, if the store
+/// acknowledges only one heartbeat in each takeover time. `None` if it may not do so within 100
+/// ticks.
 fn failover_tick(short_gap: ShortGap) -> Option<u8> {
     let protocol = Protocol {
         short_gap,
@@ -887,7 +976,10 @@ fn failover_tick(short_gap: ShortGap) -> Option<u8> {
     None
 }
 
-/// The lease expires during the second gap, so the wait counts from the end of that gap.
+/// The store acknowledges a heartbeat only at every second tick, so one short acknowledgement gap
+/// follows another. If each gap began a term, the wait for lost leases would never end. With
+/// leasehold's rule, only a gap in which the lease was still valid delays the next lease. The lease
+/// expires in the second gap, so the failover comes one lease interval after the end of that gap.
 #[test]
 fn repeated_gaps_block_a_failover_only_if_each_begins_a_term() {
     assert_eq!(failover_tick(ShortGap::BeginsTerm), None);
@@ -897,8 +989,9 @@ fn repeated_gaps_block_a_failover_only_if_each_begins_a_term() {
     );
 }
 
-/// Node 1 joins and gets the lease. The store loses both, and only node 0 confirms to the next
-/// driver.
+/// Node 1 joins and gets the lease, and then the store loses both the node and the lease. A
+/// restarted driver knows only node 0. If the confirmation of that node ended its wait, it would
+/// grant a lease while node 1 still serves.
 #[test]
 fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
     assert_two_servers(|config| {
@@ -908,7 +1001,9 @@ fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
     });
 }
 
-/// The driver has never stopped. But during its gap, another one has given the lease to node 1.
+/// A driver keeps running, but the store acknowledges none of its requests for a long time.
+/// Meanwhile another driver gives the lease to node 1, and a restore erases that. The first driver
+/// knows only node 0 as a holder, so the confirmation of that node must not end its wait.
 #[test]
 fn confirmations_do_not_suffice_after_a_long_gap() {
     assert_two_servers(|config| {
@@ -917,8 +1012,10 @@ fn confirmations_do_not_suffice_after_a_long_gap() {
     });
 }
 
-/// The backup is from before the leases became longer. docs/ARCHITECTURE.md has the second case as
-/// an assumption.
+/// The backup is from before the lease interval was raised, so a driver that starts on it waits too
+/// briefly for the lost leases. Two nodes then serve at once, both after a plain restore, and in a
+/// new generation whose drivers don't wait for the longest possible lease. That is why assumption 5
+/// in docs/ARCHITECTURE.md forbids a plain restore of such a backup.
 #[test]
 fn longer_leases_need_a_new_generation_that_waits_for_the_longest() {
     for restore in [
@@ -934,8 +1031,11 @@ fn longer_leases_need_a_new_generation_that_waits_for_the_longest() {
     }
 }
 
-/// Two slow heartbeats hide a takeover: the store executes the first one early and the second one
-/// late.
+/// If replies can be delayed for longer than a restore takes, two slow heartbeats can hide a
+/// takeover. The store executes the first heartbeat early, then a standby takes over, a restore
+/// erases that takeover, and the store executes the second heartbeat. The first driver has sent the
+/// two shortly after each other, and gets their replies shortly after each other, so it suspects
+/// nothing.
 #[test]
 fn the_restore_must_outlast_each_reply() {
     assert_two_servers(|config| {
@@ -946,24 +1046,30 @@ fn the_restore_must_outlast_each_reply() {
     });
 }
 
-/// The restored store accepts a late renewal of a lease that has a successor.
+/// The restored store accepts a late renewal of a lease that already has a successor. Without
+/// terms, the old holder would serve under that lease again.
 #[test]
 #[ignore = "slow"]
 fn terms_are_needed() {
     assert_two_servers(|config| {
         config.has_terms = false;
-        config.doubt = Doubt::AckGap;
+        config.gap_detection = GapDetection::AckGap;
     });
 }
 
+/// A restore can erase a standby's takeover, so the first driver finds its own epoch again. Unless
+/// it waits after a time without acknowledgements, it replaces a lease that the standby has
+/// prolonged.
 #[test]
 fn the_wait_on_a_doubtful_epoch_is_needed() {
     assert_two_servers(|config| {
-        config.doubt = Doubt::Never;
+        config.gap_detection = GapDetection::Never;
         config.max_slow_requests = 0;
     });
 }
 
+/// A node can have given out guards under a renewal that the store has lost. If it confirmed a new
+/// batch without reporting until when it held that lease, the driver would end its wait too early.
 #[test]
 fn held_until_is_needed() {
     assert_two_servers(|config| {

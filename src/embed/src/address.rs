@@ -1,4 +1,5 @@
-//! The address at which the driver reaches the server of a node.
+//! Chooses the address of its HTTP server that a node tells its driver. The driver fetches the
+//! node's load from there.
 
 use std::net::SocketAddr;
 

@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use crate::reload::{CredentialsError, Reloaded};
 
-/// Characters. Shorter tokens can be guessed.
+/// Minimum number of characters of a token. Shorter tokens could be guessed.
 const MIN_TOKEN_LENGTH: usize = 16;
 
 /// The tokens of a file, or one fixed token. A client sends the first one. A server accepts all.
 #[derive(Clone, Debug)]
 pub struct BearerTokens(Reloaded<Arc<[BearerToken]>>);
 
-/// `Debug` hides the secret.
+/// One token of a token file. Its `Debug` output hides the secret.
 #[derive(Clone)]
 pub struct BearerToken {
     /// The token itself.
     pub secret: String,
-    /// The name after it. A named token with the role `node` can join only as the node with this
-    /// name.
+    /// The name that follows the token on its line, if any. A named token with the role `node` can
+    /// join only as the node with this name.
     pub name: Option<String>,
-    /// Its line in the file, from 1.
+    /// The number of the token's line in the file, from 1.
     line: usize,
 }
 

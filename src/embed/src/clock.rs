@@ -1,10 +1,11 @@
-//! The clocks of this machine.
+//! Reads the real clocks of this machine, for drivers, nodes and commands. Leases are timed with
+//! [`uptime`], which is never set and keeps counting while the machine is suspended.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_format::model::time::{LocalTime, WallTime};
 
-/// The wall clock.
+/// The time of this machine's wall clock, which can jump when the clock is set.
 #[allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 pub fn wall_clock() -> WallTime {
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

@@ -1,4 +1,6 @@
-//! [`EmbeddedNode`]: a node in a program of one's own.
+//! The public interface for running a node inside your own program. An [`EmbeddedNode`] joins a
+//! cluster, and accepts leases in the background. For each request, the program asks it for a
+//! [`RequestGuard`], which has the fencing token and the deadline.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,10 +32,10 @@ use crate::tls::Tls;
 /// Time-out for a connection to a driver. A connection with a longer round trip would be of no use.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time-out of a look-up at one driver.
+/// How long `find_holder` waits for one driver before it asks the next.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum size of the answer to a look-up, bytes.
+/// Maximum size of a driver's answer to `find_holder`, bytes.
 const MAX_ROUTE_BYTES: usize = 4096;
 
 /// What an [`EmbeddedNode`] needs to join a cluster.
@@ -168,7 +170,7 @@ struct Inner {
     handle: NodeHandle,
     drivers: Vec<ServerUrl>,
     client: HttpClient,
-    /// `None` until the node has ended.
+    /// The result of the node's thread, or `None` while the node is running.
     result: watch::Receiver<Option<Result<(), NodeError>>>,
 }
 
@@ -379,7 +381,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// A route to a node.
+    /// A route to `node`, which clients reach at `address`.
     #[doc(hidden)]
     pub fn new(node: NodeName, address: Option<String>) -> Self {
         Self { node, address }
@@ -426,12 +428,13 @@ pub struct RequestGuard {
     node: NodeId,
     lease: LeaseId,
     expires_at: LocalTime,
-    /// The wall clock also advances while a virtual machine is frozen.
+    /// The expiration on the wall clock. `deadline` checks this too, because the monotonic clock
+    /// of `expires_at` may stand still while a virtual machine is frozen.
     expires_on_wall_clock: WallTime,
 }
 
 impl RequestGuard {
-    /// The lease.
+    /// The group and the start of the lease under which the request runs.
     pub fn lease(&self) -> LeaseId {
         self.lease
     }
@@ -452,8 +455,9 @@ impl RequestGuard {
                 .signed_duration_since(wall_clock()),
         );
         let distance = left.unsigned_abs();
-        // A deadline that has passed must also be before an instant that the caller has read just
-        // before this call.
+        // If the lease has expired, return an instant in the past instead of `now`. The caller may
+        // compare the deadline with an instant that it read just before this call, and must still
+        // find it passed.
         if left.is_negative() {
             now.checked_sub(distance).unwrap_or(now)
         } else {
@@ -465,6 +469,8 @@ impl RequestGuard {
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.handle.call(|node, now| {
+            // The node may have started again with a new id since the request began. The new
+            // incarnation does not know this request.
             if node.incarnation().id == self.node {
                 node.end_request(now, self.lease.group);
             }

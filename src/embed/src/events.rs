@@ -1,4 +1,6 @@
-//! [`LeaseEvents`]: which groups an embedded node begins and ceases to serve.
+//! Tells a program which groups its embedded node begins and ceases to serve. After each turn of
+//! the node's loop, a `LeaseEventSender` compares the served leases with those that it has reported
+//! before, and sends the differences to a [`LeaseEvents`] stream.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -23,8 +25,8 @@ pub enum LeaseEvent {
     /// [`confirms_readiness`](super::embedded::NodeOptions::confirms_readiness). The lease may
     /// still go to another node.
     Preparing(Vec<GroupId>),
-    /// The node may serve these groups. A lease can come again with the same start, if it was
-    /// prolonged after all.
+    /// The node may serve these groups. A lease that was reported as [`Ending`](Self::Ending) is
+    /// reported here again, with the same start, if the driver renews it after all.
     ///
     /// A request can begin before this event is read. The previous holder may have written until a
     /// moment ago, so the first request under a lease must bring the group's data up to date.
@@ -76,11 +78,13 @@ impl Stream for LeaseEvents {
     }
 }
 
-/// Compares the leases of a node with those of the last events.
+/// The sending side of one [`LeaseEvents`] stream. It remembers which leases it has reported, and
+/// derives new events by comparing them with the leases that the node serves.
 #[derive(Debug)]
 pub(crate) struct LeaseEventSender {
     sender: UnboundedSender<LeaseEvent>,
-    /// The leases that the node has served, each with whether it is ending. Ascending.
+    /// The leases that the node served at the last update, in ascending order. The flag says
+    /// whether the lease was ending.
     served: Vec<(LeaseId, bool)>,
     is_leaving: bool,
 }
@@ -102,12 +106,12 @@ impl LeaseEventSender {
     }
 
     pub(crate) fn send(&self, event: LeaseEvent) {
-        // The receiver may be gone.
+        // Sending fails if the program has dropped the stream, which it is free to do.
         let _ = self.sender.send(event);
     }
 
-    /// Sends the events since the last call. `has_changes` is whether the node has applied more
-    /// than renewals.
+    /// Sends the events for all changes since the last call. `has_changes` says whether the node
+    /// has meanwhile received any change of its leases other than a renewal.
     pub(crate) fn update(&mut self, node: &mut Node, now: LocalTime, has_changes: bool) {
         let was_leaving = std::mem::replace(&mut self.is_leaving, node.is_leaving());
         let is_same =

@@ -1,4 +1,6 @@
-//! `NodeHandle`: access to a running node from other threads.
+//! Gives other threads access to a running node. The node's own thread (`runtime.rs`) and the
+//! callers, such as HTTP handlers and `begin_request`, share the node through a mutex in a
+//! [`NodeHandle`]. The node's thread has priority, so that requests can't delay a renewal.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,8 +14,8 @@ use tokio::sync::{Notify, watch};
 use crate::clock::{uptime, wall_clock};
 use crate::events::{LeaseEventSender, LeaseEvents};
 
-/// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the
-/// last one again.
+/// Maximum number of windows of 10 s whose key statistics are kept. There are several, so that a
+/// client can repeat a failed request after the next window has ended.
 const MAX_WINDOWS: usize = 3;
 
 /// Access to a running node. Clones share it.
@@ -61,13 +63,13 @@ pub struct NodeSummary {
 /// Totals since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Totals {
-    /// Accepted leases.
+    /// Number of offers that the node has accepted.
     pub accepted: u64,
     /// Connections that a driver accepted.
     pub connections: u64,
-    /// Bytes sent.
+    /// Bytes sent to all drivers.
     pub sent: u64,
-    /// Bytes received.
+    /// Bytes received from all drivers.
     pub received: u64,
 }
 
@@ -146,7 +148,8 @@ impl NodeHandle {
         result
     }
 
-    /// Locks the node for its own thread, before any further [`call`](Self::call).
+    /// Locks the node for the node's own thread, which gets the lock ahead of any later
+    /// [`call`](Self::call).
     pub(crate) fn lock(&self) -> MutexGuard<'_, Node> {
         let _priority = self.0.priority.lock();
         self.lock_node()
@@ -194,7 +197,8 @@ pub(crate) mod tests {
             id: NodeId::from_halves(1, 1),
         };
         let handle = NodeHandle::new(Node::new(uptime(), incarnation, node_config(0), 0));
-        // An unfair mutex gives the right order by chance in some rounds.
+        // Repeat the test, because even without the priority lock some rounds would have the right
+        // order by chance.
         for _ in 0..100 {
             let order = Mutex::new(Vec::new());
             std::thread::scope(|scope| {

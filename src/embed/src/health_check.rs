@@ -1,5 +1,6 @@
-//! [`HealthCheck`]: requests to the URL of `--service-health`. The node decides what follows from
-//! their results.
+//! Checks the service next to a `leasehold node`, by requesting the URL of `--service-health` once
+//! a second. Each result goes to the node, which decides when the service counts as down. The
+//! driver then gives the node's leases to other replicas.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -56,8 +57,8 @@ impl HealthCheck {
         let url = format!("{}{}", self.server, self.path);
         let mut was_down = None;
         loop {
-            // A new connection each time shows that the service still accepts them, and occupies
-            // none of its threads.
+            // Each check opens a new connection. That shows that the service still accepts
+            // connections, and no idle connection occupies one of its threads between checks.
             let check = async {
                 let response = HttpClient::new(None, &tls, INTERVAL)
                     .get(&self.server, &self.path)

@@ -117,7 +117,8 @@ pub enum HttpError {
     /// The server has refused the request with this status and reason.
     #[error("{1}")]
     Refused(StatusCode, String),
-    /// The response has this status, and no reason as leasehold servers send it.
+    /// The response has this error status, but its body is not the JSON with which a leasehold
+    /// server explains an error.
     #[error("it answers {0}, and is not a leasehold server")]
     Status(StatusCode),
 }
@@ -125,7 +126,8 @@ pub enum HttpError {
 impl HttpError {
     /// An error of the connection.
     pub fn unreachable(error: &(dyn Error + 'static)) -> Self {
-        // The outer errors of hyper only say that a request has failed.
+        // Report the innermost cause, because hyper's outer errors only say that a request has
+        // failed.
         let mut cause = error;
         while let Some(inner) = cause.source() {
             cause = inner;
@@ -138,7 +140,8 @@ impl HttpError {
         })
     }
 
-    /// Adds the flag for the token, if that is missing or wrong. For commands with `--token-file`.
+    /// If the server has refused the token, adds a hint to use `--token-file`. Only commands that
+    /// have this flag should call it.
     pub fn with_token_hint(self) -> Self {
         match self {
             Self::Refused(StatusCode::UNAUTHORIZED, why) => {
@@ -194,7 +197,8 @@ fn with_tls_hint(error: String) -> String {
 /// requests. Clones share them.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    /// The connections, and the [`Tls::reloads`] whose certificates they use.
+    /// The pool of open connections, and the value of [`Tls::reloads`] when the pool was created.
+    /// The pool is replaced when the certificates change.
     pool: Arc<Mutex<(Pool, u64)>>,
     tls: Tls,
     token: Option<BearerTokens>,
@@ -235,7 +239,8 @@ impl HttpClient {
     fn new_pool(tls: &Tls) -> Pool {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        // Requests and packets are complete, so they must not wait for an acknowledgement.
+        // Turn off Nagle's algorithm. Requests and packets are written whole, so waiting for a TCP
+        // acknowledgement would only delay them.
         connector.set_nodelay(true);
         let mut builder = Client::builder(TokioExecutor::new());
         builder
@@ -243,7 +248,8 @@ impl HttpClient {
             .build(tls.connector(connector))
     }
 
-    /// The connections with the present certificates.
+    /// Returns the pool of connections. If the certificates have changed, it first creates a new
+    /// pool that uses them.
     fn pool(&self) -> Pool {
         let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
         let reloads = self.tls.reloads();
@@ -317,7 +323,8 @@ impl HttpClient {
         Ok((TokioIo::new(upgraded), addresses))
     }
 
-    /// The future is boxed, so that other crates don't compile hyper's client again.
+    /// Sends a request with this client's credentials. The future is boxed, so that other crates
+    /// don't compile hyper's client again.
     fn send(
         &self,
         request: Builder,

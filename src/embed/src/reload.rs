@@ -1,4 +1,6 @@
-//! `Reloaded`: a value that follows the files from which it is made.
+//! Keeps tokens and certificates up to date while a process runs, so that an operator can replace
+//! them without a restart. A `Reloaded` value is parsed from some files, and a thread parses them
+//! again whenever they change. If the new contents are invalid, the old value stays in use.
 
 use std::fs::File;
 use std::io::Read;
@@ -39,12 +41,13 @@ impl CredentialsError {
 /// The contents of some files, in the order of their paths.
 type Contents = Result<Vec<Vec<u8>>, CredentialsError>;
 
-/// The last valid value of some files, and the number of its changes. Clones share them.
+/// The value that was last parsed successfully from some files, and how often it has been replaced.
+/// Clones share both.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloaded<T>(Arc<RwLock<(T, u64)>>);
 
 impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
-    /// A value without files.
+    /// A value that comes from no file, and never changes.
     pub(crate) fn fixed(value: T) -> Self {
         Self(Arc::new(RwLock::new((value, 0))))
     }
@@ -61,7 +64,7 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
         let value = Self::fixed(parse(&contents)?);
         let shared = Arc::downgrade(&value.0);
         let mut changes = ChangeDetector::new(Ok(contents));
-        // A pipe can be read only once.
+        // If a path is a pipe, it can be read only once, so the value is never reloaded.
         let are_files = paths.iter().all(|path| path.is_file());
         let poll = move || {
             while let Some(value) = shared.upgrade().map(Self) {
@@ -122,8 +125,8 @@ fn read(paths: &[PathBuf]) -> Contents {
     paths.iter().map(read).collect()
 }
 
-/// Reports new contents when two successive reads agree. The first part of a file that is being
-/// written can be valid.
+/// Reports changed contents only when two successive reads agree. A single read could catch a file
+/// that is half written, and the first half alone can look valid.
 struct ChangeDetector {
     last_read: Contents,
     reported: Contents,

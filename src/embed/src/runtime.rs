@@ -1,4 +1,9 @@
-//! `NodeRuntime`: runs a node with its sockets, its timers and its log.
+//! The loop that runs one node on its own thread, for an `EmbeddedNode` and so for `leasehold
+//! node`.
+//!
+//! The state machine `Node` accepts offers and decides what may be served, but does no I/O.
+//! `NodeRuntime` keeps a connection (a *link*) to each driver, passes the received bytes and the
+//! time to the node, and sends its packets. One pass of the loop is called a *turn*.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -31,7 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum time between two log lines about the number of served groups.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which a connection without the driver's time is reported.
+/// The log warns if the node is connected to a driver, but has had no usable reading of that
+/// driver's clock for this long.
 const TIME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node can't start, has ended, or has no answer.
@@ -44,7 +50,7 @@ pub enum NodeError {
     /// The system refuses a thread, or the thread has failed.
     #[error("the node's thread does not run: {0}")]
     Thread(String),
-    /// No driver answers a look-up. Contains the last error.
+    /// No driver answers the question which node holds a lease. Contains the last error.
     #[error("no driver answers: {0}")]
     NoDriver(String),
     /// A driver refuses the node.
@@ -73,18 +79,19 @@ pub(crate) struct NodeRuntime {
     totals: Totals,
     /// The number of served groups that was logged last.
     logged_serving: u64,
-    /// When that number was logged.
+    /// When `logged_serving` was logged.
     logged_at: LocalTime,
     alternation: Alternation,
 }
 
-/// Detects drivers that send new leases in turns. In one cluster, only one driver does.
+/// Detects that two drivers send new leases alternately. In one cluster only the active driver
+/// sends them, so this suggests that the drivers use different stores.
 #[derive(Default)]
 struct Alternation {
     driver: usize,
-    /// Number of consecutive updates from that driver.
+    /// Number of consecutive updates from `driver`, which has sent the latest one.
     updates: u32,
-    /// Number of changes of the driver that have followed each other closely.
+    /// How often in a row the sender has changed after at most `MAX_UPDATES_PER_TURN` updates.
     changes: u32,
 }
 
@@ -92,7 +99,8 @@ impl Alternation {
     const MAX_UPDATES_PER_TURN: u32 = 4;
     const REPORTED_CHANGES: u32 = 6;
 
-    /// Records an update. Returns the other driver, once for each series of turns.
+    /// Notes that `driver` has sent leases. If the sender has now changed `REPORTED_CHANGES` times
+    /// in quick succession, returns the previous sender, so that the caller warns once.
     fn record(&mut self, driver: usize) -> Option<usize> {
         let previous = std::mem::replace(&mut self.driver, driver);
         if previous == driver {
@@ -117,24 +125,26 @@ struct Link {
     /// The address of the driver at the last connection.
     peer: Option<SocketAddr>,
     socket: Option<Socket>,
-    /// While the driver has accepted the node: when the node last had its time, or when it was
-    /// accepted.
+    /// When the node last had a usable reading of this driver's clock, or else when the driver
+    /// accepted the node. `None` until the driver accepts it on the present connection.
     had_time_at: Option<LocalTime>,
     /// Whether the driver has refused the last attempt.
     is_refused: bool,
-    /// Errors since the node last had the driver's time. Each is logged once.
+    /// The warnings that were logged since this link last worked, so that each is logged only
+    /// once.
     logged_errors: BTreeSet<String>,
 }
 
 enum LinkEvent {
-    /// With the local and the driver's address.
+    /// The connection is open. The addresses are this node's and the driver's, in that order.
     Connected(Socket, SocketAddr, SocketAddr),
     Failed(HttpError),
     Socket(SocketEvent),
 }
 
 impl NodeRuntime {
-    /// A node whose server, if it has one, listens at `listen_address`.
+    /// Creates the runtime of a new node, and a handle for other threads. `listen_address` is the
+    /// address of the node's HTTP server, if it has one.
     pub(crate) fn new(
         name: NodeName,
         config: NodeConfig,
@@ -154,7 +164,8 @@ impl NodeRuntime {
         let links: Vec<_> = drivers.into_iter().map(link).collect();
         let id = NodeId::from_halves(random_seed(), random_seed());
         let handle = NodeHandle::new(new_incarnation(name, id, &config));
-        // The node's server may answer probes before the first turn of `run`.
+        // The node's HTTP server may answer `/readyz` before `run` has started, and must not report
+        // the node as ready then. See the test `node_is_not_ready_before_its_first_turn`.
         let first_summary = summary(&mut handle.lock(), &links, Totals::default());
         handle.summaries().send_replace(first_summary);
         let (sender, events) = unbounded_channel();
@@ -227,10 +238,13 @@ impl NodeRuntime {
         }
     }
 
-    /// Does what is due. Returns how long to wait until the next call.
+    /// Ticks the node, sends its packets, opens due connections, and publishes its events and its
+    /// summary. Returns how long to wait until the next call.
     fn turn(&mut self, node: &mut Node) -> Result<Duration, NodeError> {
         let now = uptime();
         node.tick(now);
+        // The node can't go on with its leases, for example because cluster time went back. Replace
+        // it with a new incarnation, whose new id can't use the old leases.
         if let Some(why) = node.failure().filter(|_| !node.is_leaving()) {
             warn!("{why}: the node continues with a new id and without leases");
             (0..self.links.len()).for_each(|driver| self.close(node, driver));
@@ -405,8 +419,9 @@ impl NodeRuntime {
         node.on_closed(uptime(), driver);
     }
 
-    /// Logs why a connection was closed. A node that a driver has accepted before tries again,
-    /// because drivers change.
+    /// Closes a connection and logs the reason. Fails only if all drivers have refused the node and
+    /// none has ever accepted it. A node that was accepted before keeps trying, because the drivers
+    /// may be restarted or replaced.
     fn on_closed(
         &mut self,
         node: &mut Node,
@@ -428,14 +443,16 @@ impl NodeRuntime {
             CloseReason::Refused(why) => why,
             reason => reason.to_string(),
         };
-        // The numbers in a reason differ each time.
+        // Ignore digits when comparing with the reasons that were logged already, because the
+        // numbers in a reason differ at each attempt.
         if link.logged_errors.insert(why.replace(char::is_numeric, "")) {
             warn!("no connection to the driver at {}: {why}", link.url);
         }
         Ok(())
     }
 
-    /// Logs a new connection, and one on which the node does not get the driver's time.
+    /// Logs that a driver has accepted the node. Also warns if the node gets no usable reading of
+    /// that driver's clock, without which it can't use the driver's leases.
     fn log_link(&mut self, node: &mut Node, now: LocalTime, driver: usize) {
         let (link, Some(version)) = (&mut self.links[driver], node.version(driver)) else {
             return;

@@ -1,7 +1,8 @@
-//! The socket between a driver and a node. Both processes use this side of it.
+//! Carries the packets between a driver and a node, in both processes.
 //!
-//! A task reads and writes the network. The event loop only fills a queue, and never waits for the
-//! network.
+//! Each connection has two halves. The event loop holds the [`Socket`], and only fills its queue,
+//! so it never waits for the network. A task runs the [`Transfer`], which reads and writes the
+//! network and reports each [`SocketEvent`] to the event loop.
 
 use std::io;
 use std::pin::pin;
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 /// Path of the HTTP request that connects a node.
 pub const CONNECT_PATH: &str = "/v1/exchange/connect";
 
-/// Protocol to which that request upgrades the connection.
+/// The value of the header `Upgrade` with which a node asks for a stream of packets.
 pub const PROTOCOL: &str = "leasehold-exchange";
 
 /// Time to send the last bytes of a connection, and for the other process to close its side.
@@ -26,7 +27,7 @@ pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes per read.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Number of reads that the event loop has not processed yet.
+/// Maximum number of reads that wait for the event loop to process them.
 const MAX_PENDING_READS: usize = 4;
 
 /// An event of a socket.
@@ -113,7 +114,8 @@ impl Transfer {
         });
         tokio::select! {
             _ = &mut transfer => {}
-            // Sends queued bytes and receives those on their way, which would otherwise be lost.
+            // The event loop has dropped the socket. Go on for a short time, so that the queued
+            // bytes are still sent and those on their way are still received.
             _ = self.closed => drop(timeout(CLOSE_TIMEOUT, transfer).await),
         }
         post(SocketEvent::Closed);
@@ -133,7 +135,8 @@ async fn write(
     writer.shutdown().await
 }
 
-/// Pauses while the event loop has not processed the last [`MAX_PENDING_READS`].
+/// Posts the received bytes until the connection ends. It pauses while [`MAX_PENDING_READS`] reads
+/// wait for the event loop, so that a fast sender can't fill the memory.
 async fn read(
     mut reader: impl AsyncRead + Unpin,
     post: &(dyn Fn(SocketEvent) + Sync),

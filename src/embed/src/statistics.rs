@@ -1,4 +1,6 @@
-//! JSON types of the HTTP API of nodes, for both sides. docs/HTTP.md describes the API.
+//! The paths and JSON types of a node's HTTP API. They are here because both sides need them: the
+//! node's server, and its clients such as the driver. A *window* is a period of 10 s for which a
+//! node keeps key statistics. docs/HTTP.md describes the API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

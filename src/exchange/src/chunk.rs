@@ -1,8 +1,10 @@
-//! Chunks: client requests for one node, as the body of one HTTP request.
+//! Chunks: client requests for one node, as the body of one HTTP request. Each *row* of a chunk is
+//! one request, with its group, key and cost. The [`partition_writer`](crate::partition_writer)
+//! fills and encodes chunks, and the node's HTTP server decodes them.
 //!
-//! In protocol version 0 a chunk is JSON. From version 1 on it is a packet with columns, after the
-//! exchange of TiFlash: the compression method, the names and types of the columns, then the rows
-//! in parts. docs/FORMATS.md specifies the bytes.
+//! In protocol version 0 a chunk is JSON. From version 1 on it is a packet with columns, modelled
+//! on the exchange of TiFlash: the compression method, the names and types of the columns, then the
+//! rows in *parts* of up to 1,024. docs/FORMATS.md specifies the bytes.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -28,12 +30,13 @@ pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// value widens only that part.
 const ROWS_PER_PART: usize = 1024;
 
-/// Type of a column.
+/// The type code of a column of integers, as written after the column's name.
 const INTEGER: u8 = 1;
-/// Type of a column.
+/// The type code of a column of UTF-8 texts, as written after the column's name.
 const TEXT: u8 = 2;
 
-/// Names and types of the columns.
+/// The name and type code of each column, in the order in which they are written. The decoder
+/// refuses a chunk with any other columns.
 const COLUMNS: [(&str, u8); 5] = [
     ("zone", INTEGER),
     ("object", INTEGER),
@@ -69,11 +72,11 @@ pub enum ChunkError {
     Length(usize),
 }
 
-/// A row in version 0.
+/// One client request in a chunk of protocol version 0, which is a JSON list of these objects.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRow<'a> {
-    /// Such as `table/7/3`.
+    /// The group id as text, such as `table/7/3`.
     #[serde(borrow)]
     group: Cow<'a, str>,
     #[serde(borrow)]
@@ -99,7 +102,8 @@ pub struct ChunkReply {
 }
 
 impl ChunkReply {
-    /// The reply to a chunk with this number of rows.
+    /// Builds the reply to a chunk of `rows` rows. `refused` has the ascending numbers of the rows
+    /// that the node may not serve, and all other rows count as served.
     pub fn new(rows: usize, refused: Vec<usize>) -> Self {
         Self {
             served: rows - refused.len(),
@@ -108,7 +112,8 @@ impl ChunkReply {
         }
     }
 
-    /// Whether the reply accounts for each of this number of rows once.
+    /// Whether the reply is consistent for a chunk of `rows` rows: each row must be either served
+    /// or refused, exactly once.
     pub(crate) fn covers(&self, rows: usize) -> bool {
         self.refused.is_sorted_by(|a, b| a < b)
             && self.refused.last() < Some(&rows)
@@ -141,7 +146,6 @@ impl Chunk {
         self.len() * size_of::<(GroupId, u64, usize)>() + self.keys.len()
     }
 
-    /// Appends a row.
     #[inline]
     pub(crate) fn push(&mut self, row: Request<&str>) {
         self.groups.push(row.group);
@@ -155,7 +159,7 @@ impl Chunk {
         (0..self.len()).map(|row| self.row(row))
     }
 
-    /// The row with a number below [`len`](Self::len).
+    /// Returns the request at index `row`. Panics unless the index is below [`len`](Self::len).
     #[inline(always)]
     pub fn row(&self, row: usize) -> Request<&str> {
         Request {
@@ -177,8 +181,8 @@ impl Chunk {
         })
     }
 
-    /// The rows of this chunk, ordered by group. They then take fewer bytes, and the node finds
-    /// their leases faster.
+    /// Returns a copy of this chunk with its rows ordered by group. Sorted rows take fewer bytes,
+    /// and the node finds their leases faster.
     pub(crate) fn sorted(&self) -> Self {
         let mut order: Vec<_> = self.groups.iter().copied().zip(0..).collect();
         order.sort_by_key(|(group, _)| group.packed());

@@ -12,17 +12,19 @@ use serde::{Deserialize, Serialize};
 use crate::packet::{PacketError, check_size};
 use crate::zstandard;
 
-/// Smaller bodies are not compressed, bytes.
+/// A body of fewer bytes than this is sent uncompressed.
 const MIN_COMPRESSED_BODY: usize = 256;
 
-/// Smaller bodies are compressed by LZ4 instead of Zstandard, whose fixed cost is high, bytes.
+/// A body of fewer bytes than this is compressed by LZ4 even at the level `high`, because Zstandard
+/// has a high fixed cost for each call.
 const MIN_ZSTD_BODY: usize = 512;
 
-/// Error of a reader without Zstandard.
+/// The error text for a body that is compressed by Zstandard, if this build lacks that feature.
 const NO_ZSTD: &str = "it is compressed by Zstandard. Build this side with leasehold's Cargo feature `zstd`, or \
                        set the sender's compression level to `fast`";
 
-/// Size of what precedes the compressed bytes of a body.
+/// The number of bytes before the compressed data in a body: one for the method, and four for the
+/// uncompressed size.
 const BODY_HEADER_SIZE: usize = 5;
 
 /// How much CPU time to spend on compression. The value is the code in a `welcome` packet.
@@ -113,7 +115,7 @@ impl Locality {
     }
 }
 
-/// Result of [`compress_body`].
+/// What [`compress_body`] has done with a body, for the traffic statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CompressionResult {
     /// Method of the written body.
@@ -161,12 +163,11 @@ pub(crate) fn compress_body(
     }
 }
 
-/// A decompressed body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DecompressedBody<'a> {
     /// Method by which the body was compressed.
     pub compression: Compression,
-    /// The uncompressed bytes.
+    /// The uncompressed bytes. They are borrowed from the packet if it was not compressed.
     pub raw: Cow<'a, [u8]>,
 }
 

@@ -1,4 +1,9 @@
-//! Settings of connections: protocol versions, time limits and batching.
+//! Settings of the connections between a driver and its nodes: protocol versions, time limits and
+//! batching.
+//!
+//! *Batching* means that offers, answers and requests to stop a renewal are collected for a short
+//! time, and then sent in one packet. Each of them is one *row* of that packet. It has nothing to
+//! do with a batch of leases.
 
 use std::time::Duration;
 
@@ -9,19 +14,21 @@ use crate::compression::CompressionLevel;
 use crate::message::MAX_ROWS_PER_PACKET;
 use crate::packet::VersionRange;
 
-/// Rows that fill a packet if `min_rows` is −1.
+/// The number of collected rows at which a packet is sent, if [`BatchingConfig::min_rows`] is −1.
 pub const DEFAULT_PACKET_ROWS: u64 = 8192;
 
-/// Bytes that fill a packet if `min_bytes` is −1: 1 MiB.
+/// The size of the collected rows at which a packet is sent, if [`BatchingConfig::min_bytes`] is
+/// −1.
 const DEFAULT_PACKET_BYTES: u64 = 1 << 20;
 
 /// Estimated size of an offer or a reply in a packet, bytes.
 const ROW_BYTES: u64 = 64;
 
-/// Maximum of `flush`.
+/// The largest allowed [`BatchingConfig::flush`]. Offers and their answers wait for that time, so a
+/// longer one would delay new leases.
 const MAX_FLUSH: Duration = Duration::from_millis(500);
 
-/// Minimum of `queue_bytes`.
+/// The smallest allowed [`BatchingConfig::queue_bytes`].
 pub const MIN_QUEUE_BYTES: u64 = 4096;
 
 /// Settings of a driver for connections from its nodes.
@@ -45,20 +52,21 @@ pub struct ConnectionConfig {
     pub heartbeat: Duration,
 }
 
-/// Settings for batching, compression and queueing. A batch of rows is sent as soon as it reaches
-/// `min_rows`, `min_bytes` or `flush`.
+/// Settings for batching, compression and queueing. A sender collects rows, such as offers or their
+/// answers, and sends them in one packet as soon as it reaches `min_rows`, `min_bytes` or `flush`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchingConfig {
     /// Compression of packets to other machines.
     pub compression: CompressionLevel,
-    /// Number of rows at which a batch is sent; −1: 8192.
+    /// The collected rows are sent once there are this many. −1 selects the default of 8,192.
     pub min_rows: i64,
-    /// Size at which a batch is sent, bytes; −1: 1 MiB.
+    /// The collected rows are sent once their estimated size reaches this many bytes. −1 selects
+    /// the default of 1 MiB.
     pub min_bytes: i64,
-    /// Age at which a batch is sent; at most 500 ms.
+    /// The collected rows are sent once the oldest has waited this long. At most 500 ms.
     pub flush: Duration,
-    /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of
-    /// the connections applies it.
+    /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. This crate
+    /// does no I/O, so the code that moves the bytes must enforce this limit.
     pub queue_bytes: u64,
     /// Maximum number of rows in a packet, from 1 to [`MAX_ROWS_PER_PACKET`]. Only simulations
     /// lower it.
@@ -79,7 +87,8 @@ impl Default for BatchingConfig {
 }
 
 impl BatchingConfig {
-    /// Number of rows at which a batch is sent.
+    /// The number of collected rows at which a packet is sent. It combines `min_rows` with
+    /// `min_bytes`, which is converted to rows by an estimated row size.
     pub(crate) fn rows_per_packet(&self) -> u64 {
         let rows = u64::try_from(self.min_rows).unwrap_or(DEFAULT_PACKET_ROWS);
         let bytes = u64::try_from(self.min_bytes).unwrap_or(DEFAULT_PACKET_BYTES);
@@ -114,7 +123,7 @@ pub enum BatchingError {
     NegativeMinimum {
         /// The name of the setting.
         name: &'static str,
-        /// Its value.
+        /// The invalid value of the setting.
         value: i64,
     },
     /// The time until a packet is sent is too long.

@@ -1,4 +1,9 @@
-//! What both sides of a connection share: packets, heartbeats, time-outs and batching.
+//! The part of a connection that is the same for a driver and a node: it cuts received bytes into
+//! packets, queues packets to send, schedules heartbeats, and detects time-outs.
+//! [`driver_connection`](crate::driver_connection) and [`node_connection`](crate::node_connection)
+//! each wrap it, and add the messages of their side.
+//!
+//! A connection is *draining* while it accepts no new packets but still sends those in its queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +19,8 @@ use crate::packet::{
 };
 use crate::stats::{Direction, PacketStats};
 
-/// Bytes that a new body has room for. A heartbeat, the most frequent packet, fits.
+/// The initial capacity of the buffer for a packet's body, in bytes. It is enough for a heartbeat,
+/// which is the most frequent packet.
 const INITIAL_BODY_CAPACITY: usize = 128;
 
 /// A connection is closed after this number of heartbeat intervals without data.
@@ -44,7 +50,7 @@ pub(crate) struct Connection {
     packets: VecDeque<Vec<u8>>,
     /// Set once the connection accepts no more packets.
     close_reason: Option<CloseReason>,
-    /// The negotiated version.
+    /// The negotiated protocol version. `None` until the handshake is complete.
     pub version: Option<Version>,
     pub locality: Locality,
     pub compression_level: CompressionLevel,
@@ -53,16 +59,17 @@ pub(crate) struct Connection {
     timeout: Duration,
     next_heartbeat_at: LocalTime,
     pub last_received_at: LocalTime,
-    /// The latest timestamp that the peer has confirmed to have read.
+    /// The latest time from one of our heartbeats that the peer has echoed. It shows that the peer
+    /// has read our packets up to that heartbeat. Only a driver uses it.
     peer_read: ClusterTime,
-    /// When that confirmation was received.
+    /// When `peer_read` last advanced. The read time-out counts from this time.
     peer_read_at: LocalTime,
-    /// A list, because it is short and is searched for each packet.
+    /// The number and size of this connection's packets, by direction, kind and compression. There
+    /// are only a few entries, so a list is enough for the lookup that each packet needs.
     pub traffic: Vec<((Direction, PacketKind, Compression), PacketStats)>,
 }
 
 impl Connection {
-    /// The state of a connection that has just been opened.
     pub(crate) fn new(
         now: LocalTime,
         versions: VersionRange,
@@ -97,7 +104,8 @@ impl Connection {
         self.packet_reader.set_max_body(MAX_BODY);
     }
 
-    /// The time-outs count from `now`, because they may become shorter.
+    /// Changes the heartbeat interval, and with it the time-outs. They restart at `now`, because a
+    /// shorter time-out could otherwise have passed already and would close a healthy connection.
     pub(crate) fn set_heartbeat_interval(&mut self, now: LocalTime, interval: Duration) {
         self.heartbeat_interval = interval.clamp(MILLISECOND, MAX_HEARTBEAT_INTERVAL);
         self.timeout = IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval;
@@ -154,12 +162,12 @@ impl Connection {
         self.packets.pop_front()
     }
 
-    /// Size of the packets that are still to be sent.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.packets.iter().map(Vec::len).sum()
     }
 
-    /// Whether packets are accepted.
+    /// Whether the connection still accepts new packets, which means that it is neither draining
+    /// nor closed.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.close_reason.is_none()
@@ -177,8 +185,8 @@ impl Connection {
         self.close_with(message, None, reason);
     }
 
-    /// Closes the connection once all queued packets are sent. The peer gets `message`, and the
-    /// reason why it must not connect again.
+    /// Closes the connection once all queued packets are sent. The last packet carries `message`
+    /// and `dismissal`, which, if it is set, tells a node not to connect again.
     pub(crate) fn close_with(
         &mut self,
         message: &str,
@@ -260,7 +268,8 @@ impl Connection {
         }
     }
 
-    /// Closes the connection if the peer sends data but has not read any for too long.
+    /// Closes the connection if the peer has not confirmed for too long that it reads our packets.
+    /// The idle time-out misses this fault if the peer keeps sending.
     #[inline]
     pub(crate) fn check_read_timeout(&mut self, now: LocalTime) {
         if self.version.is_some() && now >= self.peer_read_at + self.timeout {
@@ -336,12 +345,14 @@ pub enum CloseReason {
     /// The same node has opened another connection.
     #[error("replaced by a newer connection of the node")]
     Replaced,
-    /// The driver has set its clock, and the node must estimate it anew.
+    /// The driver's clock was set to another time. The node must connect again, because it
+    /// estimates that clock once more for each new connection.
     #[error("the driver has set its clock")]
     ClockSet,
 }
 
-/// Collects rows for one receiver until they fill a packet or the oldest has waited for `flush`.
+/// Collects offers, answers or stop requests (the *rows* of a packet) for one receiver, until they
+/// fill a packet or the oldest has waited for `max_delay`.
 #[derive(Debug)]
 pub(crate) struct Batcher<T> {
     rows: Vec<T>,

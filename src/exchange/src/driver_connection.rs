@@ -1,4 +1,6 @@
-//! The driver's side of a connection to one node.
+//! The driver's side of a connection to one node. It answers the node's handshake, and then carries
+//! offers and published leases to the node. The [`Endpoint`](crate::endpoint::Endpoint) has one for
+//! each connection.
 //!
 //! Leases are encoded only when the connection can take them, as the changes from the state that
 //! was sent last to the latest stored state. So a slow node never has more than one update in its
@@ -25,19 +27,19 @@ use crate::message::{
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version, negotiate};
 use crate::stats::{Peer, PeerState};
 
-/// The driver's side of a connection.
 #[derive(Debug)]
 pub(crate) struct DriverConnection {
     pub inner: Connection,
     /// The node, once it has sent a valid `Hello`.
     pub peer: Option<Hello>,
-    /// When the connection was opened.
+    /// When the connection was opened, on the monotonic clock.
     pub opened_at: LocalTime,
-    /// When the connection was opened, for reports.
+    /// When the connection was opened, in cluster time. It is only shown in reports.
     connected_since: ClusterTime,
     /// The generation of the driver's cluster that the node follows.
     pub generation: u64,
-    /// The names that the node's token and certificate allow, if these limit them.
+    /// The node names that the client's token and certificate allow it to use. `None` allows any
+    /// name.
     pub allowed_names: Option<Vec<String>>,
     /// The leases that were sent last.
     pub last_sent: Option<StoredLeases>,
@@ -45,16 +47,18 @@ pub(crate) struct DriverConnection {
     offers: Batcher<Offer>,
     /// Maximum number of leases in a packet.
     max_rows: usize,
-    /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
+    /// The [`Prepare`] message that waits to be sent. A newer one replaces it, because each lists
+    /// all leases that the node is not yet ready to take over.
     prepare: Option<Prepare>,
-    /// `requested_at` of a heartbeat that needs a reply.
+    /// Set while a node's request for the cluster time is unanswered. It is the `requested_at` of
+    /// that heartbeat, which the reply must echo.
     pending_time_request: Option<LocalTime>,
 }
 
 /// An update of the leases that is being sent in several messages.
 #[derive(Debug)]
 struct UnsentUpdate {
-    /// The latest message.
+    /// The message that was sent last. It is reused for the next packet, with other `changes`.
     message: LeasesMessage,
     /// The leases that the update sends.
     batch: LeaseBatch,
@@ -133,7 +137,8 @@ impl DriverConnection {
         });
     }
 
-    /// Sends the node changed settings.
+    /// Applies changed settings, and sends them to the node in another `Welcome` if the handshake
+    /// is complete.
     pub(crate) fn reconfigure(&mut self, now: LocalTime, config: &ConnectionConfig) {
         self.inner.set_heartbeat_interval(now, config.heartbeat);
         if let Some(version) = self.inner.version {
@@ -173,12 +178,12 @@ impl DriverConnection {
         })
     }
 
-    /// Queues an offer for the next batch.
+    /// Queues an offer, to be sent in one packet with other offers.
     pub(crate) fn offer(&mut self, now: LocalTime, offer: Offer) {
         self.offers.push(now, offer);
     }
 
-    /// Queues a Prepare, unless the node is of a release without handovers.
+    /// Queues a [`Prepare`] message. Drops it if the negotiated protocol version has no handovers.
     pub(crate) fn prepare(&mut self, prepare: Prepare) {
         self.prepare = Some(prepare).filter(|_| self.inner.version >= Some(HANDOVER_VERSION));
     }
@@ -199,10 +204,13 @@ impl DriverConnection {
         let (Some(hello), Some(version)) = (&self.peer, self.inner.version) else {
             return;
         };
-        // A node takes the time only from a heartbeat that answers its request.
+        // A node takes the time only from a heartbeat that answers its request. So to withhold the
+        // time, it is enough to leave the request unanswered, and ordinary heartbeats can go on.
         let requested_at = self.pending_time_request.take_if(|_| !is_time_withheld);
         if requested_at.is_some() || self.inner.heartbeat_due(now) {
-            // After a reply, the node's next request comes before a heartbeat of the driver is due.
+            // A node requests the time once in each interval, and the reply serves as the driver's
+            // heartbeat. Waiting for two intervals after a reply avoids an extra heartbeat just
+            // before the next request.
             let intervals = if requested_at.is_some() { 2 } else { 1 };
             let heartbeat = Heartbeat {
                 requested_at,
@@ -295,8 +303,9 @@ fn accept(
     }
     send_welcome(connection, version, config);
     connection.set_version(version);
-    // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a
-    // later generation.
+    // A node of another cluster is rejected only after the `Welcome`, so that it learns which
+    // cluster this driver belongs to. A node of the same cluster with a later generation is handled
+    // by `Endpoint::receive`.
     hello
         .cluster
         .filter(|cluster| cluster.id != config.cluster.id)
@@ -317,18 +326,20 @@ pub struct StoredLeases {
     pub revision: u64,
     /// When the leases were stored, by the driver's clock.
     pub time: HybridTimestamp,
-    /// The leases.
+    /// The whole batch. Each node is sent only the leases that it holds.
     pub batch: LeaseBatch,
 }
 
 impl StoredLeases {
-    /// The time decides, because a restored store uses revisions again.
+    /// Whether these leases were stored after `other`, or there is no `other`. The time is compared
+    /// before the revision, because a store that was restored from a backup uses revision numbers
+    /// again.
     pub(crate) fn is_newer_than(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| (self.time, self.revision) > (other.time, other.revision))
     }
 
-    /// An update whose `changes` are still empty. They start from `previous`; without it they are
-    /// all leases.
+    /// Builds the message for these leases, without its `changes`. The caller fills them with the
+    /// changes since `previous`, or with all leases of the node if `previous` is `None`.
     fn to_message(&self, previous: Option<&Self>) -> LeasesMessage {
         LeasesMessage {
             term: self.term,
@@ -362,10 +373,13 @@ impl PublishedLeases {
         }
     }
 
-    /// The groups in which a node's lease has changed since `last_sent`, or all its groups.
+    /// The groups in which a node's lease has changed since `last_sent`. If nothing was sent yet,
+    /// these are all groups that the node holds.
     fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<GroupId> {
         let nothing = LeaseBatch::default();
         let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
+        // A slow node may have skipped batches. The changes must start from the batch that it was
+        // sent, not from the previous one, or it would miss the changes in between.
         inject!(OnlyLastChangesSent, let sent = last_sent.and(self.previous.as_ref()).unwrap_or(sent));
         let new = &self.stored.batch;
         if sent.shares_rows_with(new) {

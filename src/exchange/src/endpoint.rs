@@ -1,4 +1,9 @@
-//! All connections of a driver's process to nodes.
+//! The [`Endpoint`] holds all connections of a driver's process to nodes. The driver gives it
+//! offers and stored leases to send, and gets the nodes' messages from it.
+//!
+//! It also decides which process may use a node's name. After a restart, the old process may still
+//! be running. The process that started last keeps the name, and the others are *dismissed*, which
+//! tells them not to connect again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +21,19 @@ use crate::driver_connection::{DriverConnection, PublishedLeases, StoredLeases};
 use crate::message::{Dismissal, Hello, NodeMessage, Offer};
 use crate::stats::{Label, Peer, PeerState, TrafficCounts};
 
-/// Time after which a sender whose connection is full checks its time-outs.
+/// How often a sender must check the time-outs of a connection while that connection can take no
+/// more bytes.
 pub const FULL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of processes that are remembered for each name.
+/// How many of the processes that have connected under one node name are remembered, in order to
+/// recognize an old process that connects again.
 const MAX_PROCESSES: usize = 4;
 /// Time in which a running node opens a lost connection again.
 const RECONNECT_TIME: Duration = Duration::from_secs(1);
 /// For this time after a node of a later generation has tried to connect, all nodes are refused.
 const LATER_GENERATION_TIME: Duration = Duration::from_secs(10);
-/// The traffic of nodes without a handshake, and of forgotten ones, counts under this name.
+/// The peer name in traffic statistics for connections without a completed handshake, and for nodes
+/// that [`Endpoint::forget`] has removed.
 const UNKNOWN_PEER: &str = "unknown";
 
 /// Identifies a connection of a process. Ids are not reused.
@@ -33,45 +41,55 @@ pub type ConnectionId = u64;
 
 /// All connections of a driver's process.
 ///
-/// The owner calls [`poll_transmit`](Self::poll_transmit) for a connection whenever that can take
-/// more bytes: after each other call, and at [`next_at`](Self::next_at).
+/// The endpoint does no I/O. While a socket can take more bytes, its owner must call
+/// [`poll_transmit`](Self::poll_transmit) after calling any other method, and at the time
+/// [`next_at`](Self::next_at).
 #[derive(Debug)]
 pub struct Endpoint {
     config: ConnectionConfig,
     /// Whether leases are sent: only the active driver does so.
     active: bool,
-    /// Whether requests for the time wait, because the driver's clock may have stood still.
+    /// Whether the nodes' requests for the cluster time are left unanswered for now. The driver
+    /// sets this while its clock may have stood still, for example in a frozen machine.
     is_time_withheld: bool,
     latest: Option<PublishedLeases>,
     connections: BTreeMap<ConnectionId, DriverConnection>,
     /// Traffic of connections that were removed.
     closed_counts: TrafficCounts,
-    /// The nodes that have connected and are not forgotten.
+    /// Each node that has connected, even if it is disconnected now, until
+    /// [`forget`](Self::forget) removes it.
     peers: BTreeMap<NodeName, Peer>,
     /// The latest processes of each node, ordered by their start.
     processes: BTreeMap<NodeName, Vec<ConnectedProcess>>,
     later_generation: Option<LaterGeneration>,
 }
 
-/// A later generation of the cluster than that of this driver.
+/// Evidence that this driver runs on an outdated store: a node has connected that follows a later
+/// generation of the cluster.
 #[derive(Debug)]
 struct LaterGeneration {
     generation: u64,
-    /// A node that follows it.
+    /// The node that has reported the later generation.
     node: NodeName,
-    /// When that node has last connected.
+    /// When `node` last connected. The evidence is dropped at the first handshake that comes
+    /// [`LATER_GENERATION_TIME`] or more after this.
     connected_at: LocalTime,
 }
 
-/// A process that has connected.
+/// A process that has connected under a node's name. It is remembered to decide which of several
+/// processes with that name has started last.
 #[derive(Clone, Copy, Debug)]
 struct ConnectedProcess {
     id: NodeId,
-    /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives
-    /// late does not make it younger. It counts from the origin of the driver's local clock, and
-    /// is negative if the process is older than that.
+    /// When the process started, relative to the origin of the driver's local clock. It is
+    /// negative if the process is older than that origin.
+    ///
+    /// It is the time at which the first connection was opened, minus the age that the process
+    /// states in its `Hello`. The arrival of the `Hello` is not used, because a delay would make
+    /// the process seem younger.
     started_at: SignedDuration,
-    /// When its last connection was lost, plus the time in which it connects again if it runs.
+    /// If the process has lost its connection but still runs, it will have connected again by this
+    /// time. Until then, an older process can't take its name.
     reconnects_by: LocalTime,
 }
 
@@ -91,13 +109,13 @@ impl Endpoint {
         }
     }
 
-    /// Its settings.
+    /// The current settings, which apply to all connections.
     pub fn config(&self) -> &ConnectionConfig {
         &self.config
     }
 
-    /// Changes the settings, and sends changed times to the connected nodes. Returns whether there
-    /// are any such times.
+    /// Changes the settings. If one of the timings or the cluster's identity has changed, this
+    /// queues a new `Welcome` for each connected node and returns true.
     pub fn reconfigure(&mut self, now: LocalTime, config: ConnectionConfig) -> bool {
         let times = |settings: &ConnectionConfig| {
             [
@@ -124,16 +142,18 @@ impl Endpoint {
         active && !was_active
     }
 
-    /// Records that the driver's local clock may have stood still for this time. The known
-    /// processes are then older than that clock says. Otherwise a node that has restarted meanwhile
-    /// could seem older than its dead predecessor, and would be dismissed.
+    /// Records that the driver's local clock may have stood still for the time `missed`, and moves
+    /// the start of each known process back by that time. Otherwise a node that has restarted
+    /// meanwhile could seem older than its dead predecessor, and would be dismissed.
     pub fn add_unmeasured(&mut self, missed: Duration) {
         for process in self.processes.values_mut().flatten() {
             process.started_at = process.started_at - missed;
         }
     }
 
-    /// Sets whether the nodes' requests for the time wait. Returns whether that has just ended.
+    /// Sets whether the nodes' requests for the cluster time are left unanswered, because the
+    /// driver can't trust its clock. Returns true if this call ends the withholding, so that
+    /// waiting requests can be answered.
     pub fn set_time_withheld(&mut self, is_withheld: bool) -> bool {
         let was_withheld = std::mem::replace(&mut self.is_time_withheld, is_withheld);
         was_withheld && !is_withheld
@@ -174,7 +194,8 @@ impl Endpoint {
             .as_ref()
     }
 
-    /// The process that has connected last under a name, unless the node is forgotten.
+    /// The process that was last accepted under a node name, even if it has disconnected since.
+    /// `None` if there was none, or after [`forget`](Self::forget).
     #[inline]
     pub fn last_peer(&self, name: &str) -> Option<&Peer> {
         self.peers.get(name)
@@ -199,8 +220,12 @@ impl Endpoint {
         }
     }
 
-    /// Ends the process of a removed node, if it has connected by a time. `member` is the process
-    /// that was in the cluster. Returns its connection.
+    /// Tells the process of a node that was removed from the cluster not to connect again, and
+    /// closes its connection. Returns that connection, or `None` if the node has none that was
+    /// opened by the time `connected_by`.
+    ///
+    /// `member` is the id that the node had when it was removed. Any other process is told that it
+    /// is not a member.
     pub fn dismiss_removed(
         &mut self,
         name: &NodeName,
@@ -227,7 +252,8 @@ impl Endpoint {
         Some(id)
     }
 
-    /// Forgets a node, unless it is connected. Returns whether it is not.
+    /// Removes all that is known about a node, unless it still has a connection. Its traffic is
+    /// then counted under the name `unknown`. Returns true if the node is unknown afterwards.
     pub fn forget(&mut self, name: &NodeName) -> bool {
         if self.peers.contains_key(name)
             && self
@@ -242,11 +268,12 @@ impl Endpoint {
         !self.peers.contains_key(name)
     }
 
-    /// Checks that no node has a later generation of the cluster. Otherwise all nodes are refused:
-    /// those that don't know of that generation must not get renewals.
+    /// Checks that no node has reported a later generation of the cluster than this driver's. If
+    /// one has, this driver runs on an outdated store and refuses all nodes, because even nodes
+    /// that don't know of the later generation must not get renewals from it.
     ///
     /// # Errors
-    /// With the message for the operator.
+    /// If there is such a node. The error has the message for the operator.
     #[inline]
     pub fn check_generation(&self) -> Result<(), OutdatedDriver> {
         let Some(LaterGeneration {
@@ -307,8 +334,11 @@ impl Endpoint {
         }
     }
 
-    /// Of the processes with one name, keeps the one that has started last. Only the active driver
-    /// ends the others, because drivers can disagree about two that have started at the same time.
+    /// Registers a node that has completed its handshake. If several processes use its name, the
+    /// one that has started last keeps its connection, and the others are closed.
+    ///
+    /// Only the active driver also dismisses the others for good. Two drivers can disagree about
+    /// processes that started at nearly the same time, and could otherwise dismiss both.
     fn register(
         &mut self,
         now: LocalTime,
@@ -339,6 +369,10 @@ impl Endpoint {
                 .values()
                 .any(|connection| connection.is_node(process.id) && connection.inner.is_open())
         });
+        // An old process of the node still runs and has connected again, although a newer one has
+        // the name. Accepting it would disconnect the newer process. It is dismissed for good only
+        // if the newer process is connected, because that one may have died. See the test
+        // `replaced_process_does_not_replace_its_successor`.
         if has_connected_successor || successors().any(|process| now < process.reconnects_by) {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.inner.close_with(
@@ -346,7 +380,8 @@ impl Endpoint {
                     dismissal.filter(|_| has_connected_successor),
                     CloseReason::Replaced,
                 );
-                // It tries again until it is dismissed. That is not a disconnection of the node.
+                // The old process keeps connecting until it is dismissed. Without a peer, the end
+                // of this connection is not reported as a disconnection of the node.
                 connection.peer = None;
             }
             return;
@@ -383,8 +418,8 @@ impl Endpoint {
         Some(id)
     }
 
-    /// Prepares a node for leases. Returns the connection to use, or `None` if the node is not
-    /// connected.
+    /// Tells a node that it is the successor in the handover of some leases, so that it catches up.
+    /// Returns the connection to use, or `None` if the node is not connected.
     pub fn prepare(&mut self, node: NodeId, prepare: Prepare) -> Option<ConnectionId> {
         let (id, connection) = self.connection_to(node)?;
         connection.prepare(prepare);
@@ -458,8 +493,9 @@ impl Endpoint {
         self.connections.keys().copied()
     }
 
-    /// All nodes that have ever connected. `in_flight` returns the number of bytes that were taken
-    /// from a connection's queue but have not arrived.
+    /// All nodes that have connected and were not [forgotten](Self::forget). For a connection,
+    /// `in_flight` must return the number of bytes that were taken from its queue but have not
+    /// arrived.
     pub fn peers(&self, in_flight: impl Fn(ConnectionId) -> usize) -> Vec<Peer> {
         let mut peers = self.peers.clone();
         for (id, connection) in self.connections.iter() {

@@ -1,4 +1,6 @@
-//! The node's side of a connection to a driver, with its copy of the leases that it holds.
+//! The node's side of a connection to a driver. It begins the handshake, turns the driver's packets
+//! into [`NodeEvent`]s, and sends the node's heartbeats and answers. Because the driver sends only
+//! changes, it also keeps a copy of the leases that the node holds.
 
 use std::time::Duration;
 
@@ -20,27 +22,28 @@ use crate::message::{
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version};
 
-/// What the node must process.
+/// Something that the driver has sent, as [`NodeConnection::receive`] passes it on to the node.
 #[derive(Clone, Debug)]
 pub enum NodeEvent {
     /// The driver has accepted the node, or has other settings now.
     Welcome(Welcome),
     /// The cluster time, and when the node requested it.
     Time(Heartbeat),
-    /// The node's leases at a stored revision, and their term. The node may serve only by these.
+    /// The node's leases at a stored revision, and the driver's term in which they were stored.
+    /// Only these leases allow the node to serve; an offer does not.
     Leases(LeaseUpdate, u64),
     /// Leases offered to the node.
     Offers(Vec<Offer>),
-    /// Leases whose successor the node is to be.
+    /// A handover is announced: the node is the successor for these leases, and must catch up.
     Prepare(Prepare),
-    /// The driver ends this process, with this message.
+    /// The driver tells this process not to connect again. The text explains why.
     Dismissed(Dismissal, String),
 }
 
 /// The node's side of a connection.
 ///
-/// Call [`poll_transmit`](Self::poll_transmit) until it returns `None` after each other call, and
-/// at [`next_at`](Self::next_at).
+/// It does no I/O. After calling any other method, and at the time [`next_at`](Self::next_at), call
+/// [`poll_transmit`](Self::poll_transmit) until it returns `None`.
 #[derive(Debug)]
 pub struct NodeConnection {
     inner: Connection,
@@ -149,7 +152,8 @@ impl NodeConnection {
         self.offer_answers.push(now, answer);
     }
 
-    /// Answers a Prepare of this connection.
+    /// Answers a [`Prepare`] that came over this connection: the node has caught up, and is ready
+    /// to take over these leases.
     pub fn ready(&mut self, leases: &[LeaseId]) {
         if self.version() >= Some(HANDOVER_VERSION) {
             self.inner
@@ -178,8 +182,9 @@ impl NodeConnection {
         self.inner.cancel(CloseReason::Refused(reason));
     }
 
-    /// Closes the connection if nothing was received for too long. Needed only while no bytes can
-    /// be sent.
+    /// Closes the connection if nothing was received for too long.
+    /// [`poll_transmit`](Self::poll_transmit) does that too, so call this only while the socket can
+    /// take no more bytes.
     #[inline]
     pub fn check_timeouts(&mut self, now: LocalTime) {
         self.inner.check_idle_timeout(now);

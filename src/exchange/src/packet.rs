@@ -53,11 +53,13 @@ pub enum PacketKind {
     Leaving = 8,
     /// Client → node, as the body of an HTTP request: client requests in columns.
     Chunk = 9,
-    /// Reserved: earlier releases sent it between processes that no longer exist.
+    /// A reserved code that this release never sends. It must not be reused, because earlier
+    /// releases gave it a meaning.
     Messages = 10,
-    /// Driver → node: leases whose successor the node is to be.
+    /// Driver → node: announces a handover in which the node is the successor for some leases.
     Prepare = 11,
-    /// Node → driver: the node is ready for the leases after these.
+    /// Node → driver: the answer to `Prepare`. The node has caught up, and can take over the listed
+    /// leases.
     Ready = 12,
 }
 
@@ -268,7 +270,6 @@ impl PacketReader {
         }
     }
 
-    /// Sets the maximum size of a body in bytes.
     pub(crate) fn set_max_body(&mut self, bytes: usize) {
         self.max_body = bytes;
     }
@@ -360,9 +361,10 @@ fn verify(part: &'static str, stored: u32, bytes: &[u8]) -> Result<(), PacketErr
 /// Version of the protocol between a driver and a node. Both sides use the newest version that they
 /// have in common until the connection ends. Every packet carries its version.
 ///
-/// * 0: leases as plain records, always complete, uncompressed
-/// * 1: columns with optional compression, only changes
-/// * 2: adds the handover: Prepare, Ready and Done. A request not to prolong a lease has its start
+/// * 0: each update lists all leases of the node one after another, uncompressed
+/// * 1: updates have only the changes, in columns with optional compression
+/// * 2: adds what a handover needs: the packets `Prepare` and `Ready`, and `done_until` in
+///   heartbeats. A request not to prolong a lease also names the start of that lease
 ///
 /// `tests/data/` has the bytes of each version. They must not change: a new layout needs a new
 /// version.

@@ -1,8 +1,9 @@
-//! [`PartitionWriter`]: assigns client requests to partitions by the hash of their keys, and sends
-//! them in chunks to the leaseholders.
+//! [`PartitionWriter`] is the client's side of a replay: it assigns requests to partitions by the
+//! hash of their keys, and sends them in chunks to the leaseholders.
 //!
-//! A row is sent again only if it is certain that no node has counted it. So each row is counted at
-//! most once.
+//! A *row* is one request, and a node *counts* a row when it serves it. The *routes* say which node
+//! holds each partition. A row is *deferred* while its holder is unknown or refuses it. It is sent
+//! again only if it is certain that no node has counted it, so each row is counted at most once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -21,14 +22,15 @@ use crate::message::{Encoded, PacketEncoding};
 /// Maximum length of a key, bytes. A row then fits into a chunk even if JSON escapes each byte.
 pub const MAX_KEY_BYTES: usize = 64 * 1024;
 
-/// Size of the queued rows from which the writer is full, bytes.
+/// The writer reports that it is full once its rows take this many bytes of memory, including those
+/// in flight.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Time after which a chunk is sent although it is not complete.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// Limits of the time until deferred rows are sent again by the same routes. It doubles with each
-/// attempt.
+/// The shortest wait before rows that no node has served are sent again, if the routes stay the
+/// same. The wait doubles with each attempt, up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(300);
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
@@ -44,7 +46,7 @@ pub fn partition_of(key: &str, partitions: u32) -> u32 {
 /// Why a row is not accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RowError {
-    /// The table has never had partitions in the routes.
+    /// No call of [`PartitionWriter::set_routes`] has listed any partition of this table.
     #[error("the cluster has no {0}: create it before the replay")]
     UnknownTable(ObjectId),
     /// The key has this number of bytes, more than [`MAX_KEY_BYTES`].
@@ -55,7 +57,7 @@ pub enum RowError {
 /// A chunk to send.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// Number of the receiver.
+    /// The index of the node to send the chunk to.
     pub node: usize,
     /// Number of rows.
     pub rows: usize,
@@ -74,7 +76,8 @@ pub enum Delivery {
     Unknown,
 }
 
-/// Numbers of rows. In the end `read` is the sum of `counted`, `refused` and `unknown`.
+/// What has become of the requests (rows) that a [`PartitionWriter`] was given. Once none is queued
+/// or in flight, `read` is the sum of `counted`, `refused` and `unknown`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct RowCounts {
     /// Rows that the writer has accepted.
@@ -94,13 +97,15 @@ pub struct RowCounts {
 pub struct PartitionWriter {
     min_rows: usize,
     max_wait: Duration,
-    /// Ascending.
+    /// The routes: the holders of each table's partitions, sorted by table id.
     tables: Vec<(ObjectId, Holders)>,
     nodes: Vec<NodeQueue>,
-    /// Rows that wait for other routes, or for `retry_at`.
+    /// Rows whose holder is unknown or did not serve them. They are queued again when the routes
+    /// change, or at `retry_at`.
     deferred: ChunkQueue,
     retry_at: Option<LocalTime>,
-    /// When the first row of a partition was deferred, unless one was counted since.
+    /// For each partition that is not being served, when its first row had to be deferred. The
+    /// entry is removed when a node counts a row of that partition.
     unserved_since: GroupMap<LocalTime>,
     counts: RowCounts,
     last_refused: Option<GroupId>,
@@ -141,7 +146,8 @@ impl ChunkQueue {
         self.complete.push_back(chunk);
     }
 
-    /// Removes the oldest complete chunk. If there is none, `flush` removes the open one.
+    /// Removes and returns the oldest complete chunk. If there is none and `flush` is true, returns
+    /// the chunk that is still being filled, unless it is empty.
     fn pop(&mut self, flush: bool) -> Option<Chunk> {
         let Some(chunk) = self.complete.pop_front() else {
             return (flush && !self.open.is_empty()).then(|| take(&mut self.open));
@@ -161,8 +167,9 @@ impl ChunkQueue {
 }
 
 impl PartitionWriter {
-    /// A writer without routes. A chunk is complete with `min_rows` rows, or with 1 MiB. Once a
-    /// partition has not been served for `max_wait`, its rows no longer wait.
+    /// Creates a writer that knows no leaseholders yet. A chunk is complete when it has `min_rows`
+    /// rows or 1 MiB. Once a partition has not been served for `max_wait`, its rows are counted as
+    /// refused instead of being retried.
     pub fn new(min_rows: usize, max_wait: Duration) -> Self {
         Self {
             min_rows,
@@ -189,8 +196,9 @@ impl PartitionWriter {
             }
         }
         let mut tables = BTreeMap::from_iter(tables);
-        // A table that is missing now was dropped, or the driver is restarting. Its rows are not
-        // errors of the input.
+        // A known table can be missing from the new routes because it was dropped, or because the
+        // driver is restarting. It is kept without holders, so that its rows wait instead of being
+        // rejected as rows of an unknown table.
         for (table, old) in &self.tables {
             tables
                 .entry(*table)
@@ -217,7 +225,8 @@ impl PartitionWriter {
                 .get(index)
                 .filter(|(id, _): &&(_, _)| *id == table)
         };
-        // Ids are usually consecutive.
+        // Table ids are usually consecutive, so the distance from the first id is tried as an index
+        // before the binary search.
         let guess = table.id.wrapping_sub(self.tables.first()?.0.id) as usize;
         let (_, holders) =
             at(guess).or_else(|| at(self.tables.partition_point(|(id, _)| *id < table)))?;
@@ -290,8 +299,9 @@ impl PartitionWriter {
         self.retry_at = Some(LocalTime::ZERO);
     }
 
-    /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each
-    /// chunk needs a call of [`on_delivery`](Self::on_delivery).
+    /// Returns the chunks to send now. If `is_input_done` is true, chunks that are not yet complete
+    /// are returned too. For each chunk, the caller must later call
+    /// [`on_delivery`](Self::on_delivery).
     pub fn poll_chunks(&mut self, now: LocalTime, is_input_done: bool) -> Vec<Outgoing> {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry(now);
@@ -312,6 +322,7 @@ impl PartitionWriter {
                     if let Some(encoded) = chunk.encode(node.encoding) {
                         break encoded;
                     }
+                    // The encoded chunk exceeds a size limit, so its second half is sent later.
                     let half = chunk.len() / 2;
                     node.queued.push_complete(chunk.rows().skip(half).collect());
                     chunk = chunk.rows().take(half).collect();
@@ -344,7 +355,8 @@ impl PartitionWriter {
             Delivery::Replied(_) | Delivery::Unknown => self.counts.unknown += chunk.len() as u64,
             Delivery::Failed => queued.push_complete(chunk),
         }
-        // The next chunks would probably fail in the same way.
+        // The delivery has failed, and the other chunks for this node would probably fail too. So
+        // their rows are deferred until a retry or new routes.
         for chunk in queued.take_all() {
             chunk.rows().for_each(|row| self.defer(now, row));
         }
@@ -366,7 +378,8 @@ impl PartitionWriter {
         reply.served as u64
     }
 
-    /// Whether the latest row of some partition was not served.
+    /// Whether the caller should fetch new routes, because the latest row of some partition was not
+    /// served.
     pub fn needs_routes(&self) -> bool {
         !self.unserved_since.is_empty()
     }
@@ -395,7 +408,7 @@ impl PartitionWriter {
         self.last_refused
     }
 
-    /// The rows so far.
+    /// How many rows were accepted so far, and what has become of them.
     pub fn counts(&self) -> RowCounts {
         self.counts
     }

@@ -15,13 +15,14 @@ pub struct Peer {
     pub name: NodeName,
     /// Id of the node at its latest connection. A restarted node has a new one.
     pub id: NodeId,
-    /// Name of the machine on which it runs.
+    /// Name of the machine on which the node runs.
     pub host: String,
     /// `HOST:PORT` of the node's HTTP server, if the node has reported it.
     pub address: Option<String>,
-    /// Where clients reach its service.
+    /// The address at which clients reach the service that this node holds leases for, if it has
+    /// reported one.
     pub service_address: Option<String>,
-    /// Its availability zone, if it has one.
+    /// The node's availability zone, if it has one.
     pub availability_zone: Option<AvailabilityZone>,
     /// Whether the node runs on the driver's machine.
     pub locality: Locality,
@@ -67,14 +68,14 @@ impl Direction {
     }
 }
 
-/// The packets that are counted together.
+/// The key of [`TrafficCounts`]: packets that agree in all these fields are counted together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Label {
     /// Name of the peer.
     pub peer: NodeName,
     /// Whether the peer is on the same machine.
     pub locality: Locality,
-    /// Direction.
+    /// Whether the packets were sent or received.
     pub direction: Direction,
     /// Kind of the packets.
     pub kind: PacketKind,
@@ -115,8 +116,9 @@ impl PacketStats {
         self.wire_bytes += other.wire_bytes;
     }
 
-    /// What became of the compressor's input, for packets with the same compression: the wire size
-    /// of compressed packets, or the input itself if the compressor's output was discarded.
+    /// The bytes that resulted from `compressor_input_bytes`, given the method with which all these
+    /// packets were sent. For compressed packets it is their size on the wire. For uncompressed
+    /// ones it is the input itself, because the compressor's output was discarded.
     pub const fn compressor_output_bytes(&self, compression: Compression) -> u64 {
         match compression {
             Compression::None => self.compressor_input_bytes,
@@ -142,7 +144,7 @@ impl TrafficCounts {
         }
     }
 
-    /// Adds the counts of a peer to those of another, and removes them.
+    /// Moves all counts of the peer `from` to the peer `to`, so that the totals stay the same.
     pub(crate) fn rename(&mut self, from: &NodeName, to: &NodeName) {
         for (mut label, stats) in std::mem::take(&mut self.0) {
             if label.peer == *from {

@@ -1,4 +1,5 @@
-//! Zstandard frames of packet bodies.
+//! Compresses packet bodies with Zstandard, for [`compression`](crate::compression). In a build
+//! without the feature `zstd`, a stub in lib.rs replaces this module.
 
 use std::cell::RefCell;
 
@@ -7,11 +8,11 @@ use zstd::bulk::{Compressor, Decompressor};
 /// Whether this build has the feature `zstd`.
 pub(crate) const IS_SUPPORTED: bool = true;
 
-/// Compression level.
 const LEVEL: i32 = 1;
 
 thread_local! {
-    // Creating one takes longer than compressing a small packet. `None` if that has failed.
+    // Each thread reuses its compressor and decompressor, because creating one takes longer than
+    // compressing a small packet. They are `None` if their creation has failed.
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> =
         RefCell::new(Compressor::new(LEVEL).ok());
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> =

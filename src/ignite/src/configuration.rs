@@ -8,7 +8,8 @@ use leasehold_format::model::time::{DurationExt, MAX_LEASE_INTERVAL, SHORT_LEASE
 use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
-/// The unit at the end of a key. Ignite 3.0 has the same keys without it.
+/// The suffix of the configuration keys that have a time. Ignite 3.0 has the same keys without this
+/// suffix.
 pub(crate) const UNIT: &str = "Millis";
 
 /// Larger values are refused, so that sums of times can't overflow.
@@ -29,7 +30,8 @@ pub struct LeaseSettings {
 }
 
 impl LeaseSettings {
-    /// Each field, after its key without the [`UNIT`] and its valid values in that unit.
+    /// For each setting: its key in Ignite without the [`UNIT`], its valid range in milliseconds,
+    /// and the field that stores it.
     pub(crate) fn fields(
         &mut self,
     ) -> [(&'static str, RangeInclusive<u64>, &mut Option<Duration>); 3] {
@@ -46,16 +48,18 @@ impl LeaseSettings {
         ]
     }
 
-    /// Reads an entry of a dump, if it has one of these settings. Other entries can have passwords.
+    /// Reads an entry of a dump if it is one of these three settings. All other entries are
+    /// ignored, also because they can contain passwords.
     pub(crate) fn read_entry(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
-        // An upgrade deletes the key without a unit, and stores the other.
+        // A deleted key is ignored. When Ignite is upgraded, it deletes the key without the unit
+        // and stores the key with it, and the deletion must not clear the setting.
         let (Some(key), Some(value)) = (key.strip_prefix(b"dst-cfg.ignite."), value) else {
             return Ok(());
         };
         let key = key.strip_suffix(UNIT.as_bytes()).unwrap_or(key);
         let mut fields = self.fields().into_iter();
         if let Some((name, range, field)) = fields.find(|(name, ..)| name.as_bytes() == key) {
-            // The type 5 is Java's `long`.
+            // The first byte of the value is its type, and 5 stands for Java's `long`.
             let bytes = value
                 .strip_prefix(&[5])
                 .and_then(|bytes| bytes.try_into().ok());
@@ -68,8 +72,9 @@ impl LeaseSettings {
         Ok(())
     }
 
-    /// These timings, with defaults for unknown ones. `estimate` is the lease interval that
-    /// renewals show.
+    /// Converts the settings to leasehold's timings, with defaults for unknown ones. If the lease
+    /// interval is unknown, `estimate` is used first, which the caller derives from the renewals in
+    /// a dump.
     pub(crate) fn timings(&self, estimate: Option<Duration>) -> Timings {
         let default = Timings::default();
         Timings {

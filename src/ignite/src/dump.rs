@@ -1,5 +1,6 @@
-//! The lines that `ldb --hex scan` prints for the metastorage of Apache Ignite 3. docs/STORE.md
-//! describes the keys and values.
+//! Parses single lines of a *dump*: the text that RocksDB's tool `ldb --hex scan` prints for the
+//! metastorage of Apache Ignite 3. Most lines are one version of one key. The importer calls this
+//! module for each line, and docs/STORE.md describes the keys and values.
 
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::reader::{Reader, invalid};
@@ -16,7 +17,8 @@ pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
 /// Ignite's key of the id of the cluster, a big-endian UUID.
 pub(crate) const CLUSTER_ID_KEY: &[u8] = b"distributionZones.logicalTopology.clusterId";
 
-/// Prefix of the key that each invoke stores, also one that fails.
+/// An *invoke* is Ignite's conditional write. Each invoke stores a key with this prefix, even if
+/// its condition fails.
 pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
 
 /// Number of bytes that [`is_dump`] needs: a byte order mark, `0x` and two digits.
@@ -50,7 +52,8 @@ pub(crate) struct DumpEntry {
 
 /// Parses a line, including its line break.
 pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
-    // A part of a value can be a valid batch, so only the line break shows that it is complete.
+    // The dump may be cut off. The first part of a batch can still be a valid batch, so only the
+    // line break shows that the value is complete.
     if !line.ends_with(b"\n") {
         return Err("the dump is cut off within this line".to_owned());
     }
@@ -63,7 +66,7 @@ pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
     let (Some([b'0', b'x', key @ ..]), Some(b"==>" | b":"), Some([b'0', b'x', value @ ..])) =
         (words.next(), words.next(), words.next())
     else {
-        // The line is not quoted, because it can have a password.
+        // The error does not show the line, because it can contain a password.
         return Err("expected `0xKEY ==> 0xVALUE`".to_owned());
     };
     let key = decode_hex(key).map_err(|why| format!("the key {why}"))?;
@@ -99,7 +102,8 @@ fn decode_revision(bytes: &[u8; 8]) -> Option<Revision> {
     i64::from_be_bytes(*bytes).try_into().ok()
 }
 
-/// The group, if this is the key of its stable assignment.
+/// If this key stores the current replicas of a partition (Ignite's *stable assignment*), returns
+/// the id of that partition.
 pub(crate) fn assigned_group(key: &[u8]) -> Option<GroupId> {
     let (kind, key) = match key.strip_prefix(b"zone.") {
         Some(key) => (GroupKind::Zone, key),

@@ -1,4 +1,9 @@
-//! Stores imported batches as a driver with the layout `full` would have stored them.
+//! Writes the imported batches into the new store, as a driver with the layout `full` would have
+//! stored them: each with its size record and a heartbeat. The commands that read a store then work
+//! on an import too.
+//!
+//! Each batch keeps the revision that it had in Ignite. The revisions between two batches are
+//! filled with heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +22,7 @@ use leasehold_metadata::records::{
 use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 
-/// The estimated lease interval is a multiple of this.
+/// The lease interval that is estimated from the renewals is rounded to a multiple of this time.
 const INTERVAL_STEP: Duration = Duration::from_millis(100);
 
 /// The history that is being written. It starts with the first batch.
@@ -25,24 +30,27 @@ pub(crate) struct History {
     writer: HistoryWriter,
     /// The last written revision, or 0.
     revision: Revision,
-    /// The last heartbeat.
+    /// The time in the last written heartbeat.
     time: HybridTimestamp,
     batches: Option<ImportedBatches>,
-    /// Groups whose first lease is not accepted yet.
+    /// The partitions whose first lease is not accepted yet. Changes to their leases count as
+    /// caused by a new table.
     new_groups: GroupSet,
     sizes: SizeEstimator,
 }
 
-/// What is known of at least one stored batch.
+/// A summary of the batches that have been stored so far. It exists from the first batch on.
 pub(crate) struct ImportedBatches {
     pub count: u64,
-    /// Size of all batches without their record headers.
+    /// The size of all batches as Ignite has stored them, without the header that leasehold adds
+    /// to each.
     pub bytes: u64,
     pub first: SizeRecord,
     pub last: SizeRecord,
     /// The leases of the last batch.
     pub leases: LeaseBatch,
-    /// Number of renewals by the rounded time from the write to the new expiration.
+    /// A histogram for estimating the lease interval. The key is the rounded time from the write
+    /// of a renewal to its new expiration, and the value is the number of such renewals.
     intervals: BTreeMap<Duration, u64>,
 }
 
@@ -67,13 +75,14 @@ impl History {
         self.time
     }
 
-    /// The lease interval that the renewals so far show.
+    /// Estimates the lease interval from the renewals so far. `None` before the first renewal.
     pub(crate) fn lease_interval(&self) -> Option<Duration> {
         self.batches.as_ref()?.lease_interval()
     }
 
-    /// Stores a heartbeat for each revision up to this one, because a store has no gaps. Revisions
-    /// in between get the previous time.
+    /// Stores a heartbeat for each revision up to `revision`, because our store can't skip
+    /// revisions. Only the last one gets `time`, and the others repeat the previous time. Does
+    /// nothing before the first batch.
     pub(crate) fn advance(
         &mut self,
         revision: Revision,
@@ -89,8 +98,9 @@ impl History {
         Ok(())
     }
 
-    /// Stores a batch at a later revision. If its time is not later too, it gets the next possible
-    /// one: the time is the key of its size record.
+    /// Stores a batch at `revision`, which must be later than all stored ones. If `time` is not
+    /// later than the previous time, the batch gets the next possible timestamp, because the time
+    /// is the key of its size record and must be unique.
     pub(crate) fn add_batch(
         &mut self,
         revision: Revision,
@@ -107,7 +117,8 @@ impl History {
             let reason = Reason::new(ReasonKind::BadRequest, error.to_string());
             StoreError::Invalid(reason.with_source(error))
         })?;
-        // The cause of the first batch is unknown.
+        // The first batch has no predecessor. It is compared with itself, so its size record names
+        // no cause.
         let previous = self
             .batches
             .as_ref()
@@ -116,24 +127,25 @@ impl History {
         let naive_bytes = naive_size(&batch) as u64;
         let kind = (RecordKind::Full, format);
         let bytes = record.len() as u64;
-        let mut row = SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
-        row.revision = revision;
-        row.set_formats(self.sizes.estimate(&batch, cause.changed()));
+        let mut size_record =
+            SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        size_record.revision = revision;
+        size_record.set_formats(self.sizes.estimate(&batch, cause.changed()));
         if let Some(batches) = &self.batches {
             let heartbeats = revision.saturating_sub(batches.last.revision + 1);
-            row.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
+            size_record.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
         }
-        let row_value = row.encode();
+        let size_value = size_record.encode();
         let batches = self.batches.get_or_insert_with(|| ImportedBatches {
             count: 0,
             bytes: 0,
-            first: row.clone(),
-            last: row.clone(),
+            first: size_record.clone(),
+            last: size_record.clone(),
             leases: LeaseBatch::default(),
             intervals: BTreeMap::new(),
         });
         if let Some(left) =
-            prolonged_until.and_then(|until| until.time().checked_duration_since(row.time))
+            prolonged_until.and_then(|until| until.time().checked_duration_since(size_record.time))
         {
             let steps = (left + INTERVAL_STEP / 2).millis() / INTERVAL_STEP.millis();
             let rounded = INTERVAL_STEP.times(steps);
@@ -141,16 +153,16 @@ impl History {
         }
         batches.count += 1;
         batches.bytes += payload.len() as u64;
-        batches.last = row;
+        batches.last = size_record;
         batches.leases = batch;
         let snapshot = Entry {
             create_revision: batches.first.revision,
             version: batches.count,
             ..new_entry(revision, BATCH_KEY.into(), record.into())
         };
-        let size_record = new_entry(revision, size_key(self.time), row_value.into());
+        let size_entry = new_entry(revision, size_key(self.time), size_value.into());
         self.writer
-            .append(revision, vec![snapshot, size_record, self.heartbeat()])
+            .append(revision, vec![snapshot, size_entry, self.heartbeat()])
     }
 
     fn heartbeat(&self) -> Entry {
@@ -172,7 +184,8 @@ impl History {
 }
 
 impl ImportedBatches {
-    /// The median of all renewals, so that some slow writes don't change it.
+    /// Estimates the lease interval as the time from the write of a renewal to its new expiration.
+    /// This takes the median of all renewals, so that a few slow writes don't change the result.
     pub(crate) fn lease_interval(&self) -> Option<Duration> {
         let half = self.intervals.values().sum::<u64>() / 2;
         let mut seen = 0;
@@ -217,8 +230,8 @@ fn find_cause(
             (_, Some(_)) => cause.granted += 1,
             (_, None) => cause.removed += 1,
         }
-        // A dump has no tables: a group that appears or disappears counts as that of a new or
-        // dropped one.
+        // A dump does not say when tables were created or dropped. So we assume that a partition
+        // that appears belongs to a new table, and one that disappears to a dropped table.
         let is_for_tables = match pair {
             (None, Some(after)) if !after.is_accepted() => new_groups.insert(after.group()),
             (Some(before), None) => {

@@ -1,4 +1,10 @@
-//! Reads a running cluster, a dump or single batches into a new store.
+//! The [`Importer`], which `leasehold import` uses to fill a new store from an Apache Ignite
+//! cluster.
+//!
+//! It has three kinds of input: a *dump* of Ignite's metastorage, which has a line for each version
+//! of each key; files with a single batch each; and the REST API of a running cluster, which shows
+//! nodes and replicas but no leases. The importer passes the batches to `history.rs` and
+//! `outages.rs`, and finally stores the cluster record that `record.rs` derives.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -38,14 +44,15 @@ use crate::summary::{DumpCounts, Summary};
 /// leases in a compact format.
 pub const MAX_BATCH_BYTES: u64 = 60 << 20;
 
-/// A byte takes two digits.
+/// The longest line of a dump. It must hold the largest batch, with two hexadecimal digits for each
+/// byte.
 const MAX_LINE_BYTES: u64 = 2 * MAX_BATCH_BYTES;
 
-/// Revisions after the first batch that a dump may lack. Each is stored as a heartbeat, so a
-/// damaged revision could otherwise fill the disk.
+/// How many revisions a dump may skip after its first batch. We store a heartbeat for each skipped
+/// revision, so without this limit one damaged revision number could fill the disk.
 const MAX_MISSING_REVISIONS: u64 = 1_000_000;
 
-/// Further warnings are only counted.
+/// The number of warnings that are passed to the caller. Further ones are only counted.
 const MAX_REPORTED_WARNINGS: u64 = 100;
 
 /// Why a dump can be empty or lack the leases, and what to do.
@@ -80,11 +87,12 @@ pub struct Importer<'a> {
     on_warning: &'a dyn Fn(&str),
     history: History,
     outages: DumpOutages,
-    /// Whether the current revision has only the key that each invoke stores.
+    /// Whether the current revision has so far only the key that each of Ignite's conditional
+    /// writes (invokes) stores. If no other key follows, the condition of that write has failed.
     is_failed_invoke: bool,
     /// Name of the current input.
     name: String,
-    /// Stays empty for single batches.
+    /// Counts the lines of a dump. All counts stay 0 for other inputs.
     counts: DumpCounts,
     /// Revision of the last line or file.
     revision: Revision,
@@ -93,11 +101,11 @@ pub struct Importer<'a> {
     batch_revision: Revision,
     missing_revisions: u64,
     assignments: Assignments,
-    /// Groups with equal replicas share them.
+    /// Each distinct list of replicas, so that partitions with equal lists share one allocation.
     replica_sets: BTreeSet<Arc<[AssignedReplica]>>,
     /// The settings in the dump so far, or else those of the running cluster.
     settings: LeaseSettings,
-    /// The id in the dump.
+    /// The id of the Ignite cluster, if the dump contains it.
     cluster_id: Option<Uuid>,
     running: Option<RunningCluster>,
     has_ambiguous_leases: bool,
@@ -132,8 +140,12 @@ impl<'a> Importer<'a> {
         })
     }
 
-    /// Reads the running cluster. Only a dump may follow. Without one, the leases are assumed.
-    /// Blocks until the cluster has answered.
+    /// Reads the nodes, replicas and settings of a running cluster, and blocks until it has
+    /// answered.
+    ///
+    /// The API does not show leases. They can come from a later call of
+    /// [`read_dump`](Self::read_dump), but not from single batches. Without a dump,
+    /// [`finish`](Self::finish) makes up a holder for each partition.
     ///
     /// # Errors
     /// If the API can't be reached, gives an invalid answer, or shows a node that is down.
@@ -146,7 +158,8 @@ impl<'a> Importer<'a> {
             .build()
             .map_err(|why| input_error(self.place(), why))?;
         let cluster = runtime.block_on(api.read(|warning| self.warn(warning)));
-        // A lookup of the host name can outlast the time-out.
+        // Dropping the runtime would wait for a lookup of the host name, which can outlast the
+        // time-out.
         runtime.shutdown_background();
         let cluster = cluster.map_err(|why| input_error(self.place(), why))?;
         self.settings = cluster.settings;
@@ -154,7 +167,8 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Stores a batch with assumed leases of a cluster, at the present time.
+    /// Stores a batch of made-up leases that start now. This is for an import without a dump,
+    /// because Ignite's REST API does not show the real leases.
     fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
         let failed = |why: &dyn Display| input_error(self.place(), why);
         let time = HybridTimestamp::new(wall_clock().to_cluster_time().millis(), 0)
@@ -221,7 +235,7 @@ impl<'a> Importer<'a> {
                 Err(LineError::Store(error)) => return Err(error.into()),
                 Err(LineError::Damaged(why)) if skip_damaged => {
                     self.counts.damaged_lines += 1;
-                    self.outages.add_gap();
+                    self.outages.mark_missing_lines();
                     self.warn(why);
                 }
                 Err(LineError::Damaged(reason)) => {
@@ -231,7 +245,8 @@ impl<'a> Importer<'a> {
             }
         }
         let last = self.revision;
-        // Not an error: the user may have selected a part of the dump.
+        // The dump ends before the newest revision. That is only a warning, because the user may
+        // have selected a part of the dump on purpose.
         if let Some(latest) = self
             .counts
             .latest_revision
@@ -280,7 +295,9 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Completes the previous revision: only now it is known whether it has a batch.
+    /// Moves on to the next revision of the dump, and completes the previous one, because only now
+    /// all its keys are known. Fails if the revision goes back, or if too many revisions are
+    /// missing.
     fn start_revision(&mut self, revision: Revision) -> Result<(), LineError> {
         let last = self.revision;
         let damaged = |why| {
@@ -288,17 +305,17 @@ impl<'a> Importer<'a> {
                 "revision {revision} follows revision {last}: {why}"
             ))
         };
-        let gap = revision.checked_sub(last + 1);
-        let gap = gap.ok_or_else(|| damaged("revisions must ascend".to_owned()))?;
+        let skipped = revision.checked_sub(last + 1);
+        let skipped = skipped.ok_or_else(|| damaged("revisions must ascend".to_owned()))?;
         if !self.history.is_empty() {
-            if self.missing_revisions + gap > MAX_MISSING_REVISIONS {
+            if self.missing_revisions + skipped > MAX_MISSING_REVISIONS {
                 let limit = count(MAX_MISSING_REVISIONS);
                 return Err(damaged(format!("over {limit} revisions are missing")));
             }
-            self.missing_revisions += gap;
+            self.missing_revisions += skipped;
         }
-        if gap > 0 {
-            self.outages.add_gap();
+        if skipped > 0 {
+            self.outages.mark_missing_lines();
         }
         self.revision = revision;
         self.complete_revision(last).map_err(LineError::Store)
@@ -321,7 +338,8 @@ impl<'a> Importer<'a> {
         }
         let payload = match entry.value {
             Some(payload) => payload,
-            // Readers would take a deleted snapshot for damage.
+            // Ignite has deleted the key of the leases. We store an empty batch instead, because
+            // readers of our store would take a missing batch for damage.
             None => codec::encode(Format::CompactV1, &LeaseBatch::default())
                 .map_err(|error| damaged(&error))?,
         };
@@ -387,7 +405,7 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// The current input and line.
+    /// The name of the current input and, in a dump, the line number, for use in messages.
     fn place(&self) -> String {
         match self.counts.lines {
             0 => self.name.clone(),
@@ -433,7 +451,8 @@ impl<'a> Importer<'a> {
         let configured = running
             .as_ref()
             .map_or(self.settings, |cluster| cluster.settings);
-        // The times of single batches are derived from an assumed interval.
+        // Only a dump has real write times. The times of single batches were derived from the
+        // default lease interval, so an estimate would just return that default.
         let estimate = batches.lease_interval().filter(|_| dump.is_some());
         let lease_interval = configured.lease_interval.or(estimate);
         let record = record::derive(
@@ -507,8 +526,9 @@ fn input_error(place: String, reason: impl Display) -> ImportError {
     ImportError::Input { place, reason }
 }
 
-/// A time at which all leases have started, and most accepted ones are just renewed for the default
-/// interval. `None` without leases.
+/// Guesses when a single batch was written, because its file has no time. The guess is one default
+/// lease interval before the median expiration of the accepted leases, but not before the latest
+/// start. `None` without leases.
 fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
     let accepted = batch.rows().iter().filter(|row| row.is_accepted());
     let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).time());

@@ -1,9 +1,10 @@
-//! [`DumpOutages`]: finds the outages in the batches of a dump.
+//! Finds the outages in a dump of Ignite's metastorage, by feeding its batches to the outage
+//! detector that a real driver uses.
 //!
-//! The time of a batch in a dump is taken before its replication, so it does not show when the
-//! batch was stored. But at each tick during a pending write, Ignite's driver sends another one,
-//! which fails. So a batch was stored no earlier than the last of the failed invokes that follow it
-//! at each tick.
+//! The detector must know when each batch was stored, but a dump only has the time at which it was
+//! written, before its replication. Failed conditional writes (*invokes*) give a hint: while a
+//! write is pending, Ignite's driver sends another one at each tick, which fails. So if failed
+//! invokes follow a batch at each tick, the batch was not stored before the last of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,23 +15,29 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::Assignments;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
+use leasehold_metadata::outages::{
+    DriverActivity, GroupState, Groups, OutageDetector, OutageRecord,
+};
 use leasehold_metadata::records::outages;
 use leasehold_metastorage::store::{Metastorage, StoreError};
 
-/// The outages of a dump.
+/// Collects the outages of a dump while the importer reads it.
 pub(crate) struct DumpOutages {
     detector: OutageDetector,
     timings: Timings,
-    /// The last batch. The detector gets it when no further failed invoke can follow.
+    /// The newest batch. It is passed to the detector only at the next batch or at the end of the
+    /// dump, because failed writes that follow it can still show that it was stored later.
     last: Option<LastBatch>,
-    /// The batch before the last one.
+    /// The times of the batch that the detector has got last.
     previous: Option<BatchTimes>,
-    /// Whether batches may be missing after the last one.
-    has_gap: bool,
-    /// Number of times that leases expired where batches may be missing.
+    /// Whether the dump has skipped revisions or had damaged lines since the newest batch, so that
+    /// batches may be missing.
+    has_missing_lines: bool,
+    /// How often the leases seem to have expired in a part of the dump that lacks lines. These
+    /// periods are not listed as outages, because the renewals may just be missing from the dump.
     pub unknown_periods: u64,
-    /// The groups whose assignment was deleted.
+    /// The partitions whose list of replicas Ignite has deleted. They count as dropped, even if
+    /// they still have a lease.
     pub dropped: GroupSet,
     records: BTreeMap<u64, Arc<OutageRecord>>,
 }
@@ -46,7 +53,7 @@ struct LastBatch {
     batch: LeaseBatch,
     written_at: ClusterTime,
     stored_at: ClusterTime,
-    follows_gap: bool,
+    follows_missing_lines: bool,
 }
 
 impl DumpOutages {
@@ -56,7 +63,7 @@ impl DumpOutages {
             timings: Timings::default(),
             last: None,
             previous: None,
-            has_gap: false,
+            has_missing_lines: false,
             unknown_periods: 0,
             dropped: GroupSet::default(),
             records: BTreeMap::new(),
@@ -70,11 +77,13 @@ impl DumpOutages {
     }
 
     /// Records that revisions are missing, or that a line is damaged.
-    pub(crate) fn add_gap(&mut self) {
-        self.has_gap = true;
+    pub(crate) fn mark_missing_lines(&mut self) {
+        self.has_missing_lines = true;
     }
 
-    /// Records a revision that has changed nothing.
+    /// Records a conditional write that has failed at `time`. If it follows the newest batch, or
+    /// the previous such failure, within about a tick, that batch was still pending, so its
+    /// `stored_at` moves forward.
     pub(crate) fn add_failed_invoke(&mut self, time: ClusterTime) {
         let max_distance = 3 * self.timings.tick / 2;
         if let Some(last) = &mut self.last
@@ -95,7 +104,7 @@ impl DumpOutages {
             batch,
             written_at,
             stored_at: written_at,
-            follows_gap: std::mem::take(&mut self.has_gap),
+            follows_missing_lines: std::mem::take(&mut self.has_missing_lines),
         });
     }
 
@@ -112,7 +121,9 @@ impl DumpOutages {
             return self.detector.load(batch, Some(written_at), written_at);
         };
         let is_late = written_at + timings.max_skew > previous.written_at + timings.lease_interval;
-        if last.follows_gap && is_late {
+        // The batch seems late, but the dump lacks lines before it, and these may have had
+        // renewals. So the detector starts afresh from this batch instead of recording an outage.
+        if last.follows_missing_lines && is_late {
             self.unknown_periods += 1;
             self.detector.load(batch, Some(written_at), written_at);
         }
@@ -121,15 +132,16 @@ impl DumpOutages {
             .max(previous.written_at + timings.renewal_interval());
         self.detector
             .evidence
-            .record_state(DriverState::Inactive, due.min(written_at));
+            .record_state(DriverActivity::Inactive, due.min(written_at));
         self.detector
             .evidence
-            .record_state(DriverState::WaitsForStore, written_at);
+            .record_state(DriverActivity::WaitsForStore, written_at);
         self.detector
             .evidence
-            .record_state(DriverState::Working, last.stored_at);
-        // Ignite removes a lease only when its group is dropped. It keeps an expired one while no
-        // replica is up.
+            .record_state(DriverActivity::Working, last.stored_at);
+        // Ignite removes a lease only when its partition is dropped, and keeps an expired lease
+        // while no replica is up. So an expired lease in the batch means that the partition has no
+        // replica.
         let state = &|group| match batch.get(group) {
             Some(row) if !self.dropped.contains(&group) => {
                 let expiration = row.expiration(batch.common_expiration()).time();

@@ -1,5 +1,6 @@
-//! The record of an imported cluster, derived from its last batch, its assignments and its
-//! configuration.
+//! Derives the cluster record of an imported cluster from its last batch, its replicas and its
+//! configuration. Ignite has no such record, but simulations and forecasts need one to continue
+//! from the import.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,8 @@ use crate::summary::ObjectSummary;
 /// Replicas per partition if no assignment is known.
 const DEFAULT_REPLICAS: usize = 3;
 
-/// The record of the cluster. `format` is that of the batch.
+/// Builds the cluster record for an import. `batch` is the last imported batch, and `format` is the
+/// name of its format. `running` is `None` if the REST API was not read.
 pub(crate) fn derive(
     batch: &LeaseBatch,
     assignments: &Assignments,
@@ -116,7 +118,7 @@ pub(crate) fn derive(
     Ok(record)
 }
 
-/// The tables and zones of a record.
+/// Lists the tables and zones of a cluster record, for the summary of the import.
 pub(crate) fn summarize_objects(record: &ClusterRecord) -> Vec<ObjectSummary> {
     let mut replicas = BTreeMap::new();
     for (group, assignment) in record.pinned.iter() {
@@ -137,7 +139,8 @@ pub(crate) fn summarize_objects(record: &ClusterRecord) -> Vec<ObjectSummary> {
 /// The tables and zones that have leases.
 fn leased_objects(batch: &LeaseBatch) -> Objects {
     let mut objects = Objects::new();
-    // Rows ascend, so the last partition of each object remains.
+    // The leases are sorted, so the last insert for a table or zone comes from its highest
+    // partition.
     for group in batch.rows().iter().map(Row::group) {
         objects.insert(
             (group.kind(), group.object()),

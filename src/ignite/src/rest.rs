@@ -1,4 +1,5 @@
-//! [`RestApi`]: reads a cluster from the REST API of Apache Ignite 3, with GET requests only.
+//! Reads the nodes, replicas and settings of a running Apache Ignite 3 cluster from its REST API,
+//! for `leasehold import --ignite`. It sends only GET requests, so it can't change the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -29,7 +30,7 @@ const ROOT: &str = "/management/v1/";
 /// Maximum size of a list of partitions or replicas: about 1,000,000 of them.
 const MAX_LIST_BYTES: usize = 128 << 20;
 
-/// Maximum size of the other answers.
+/// Maximum size of an answer that is not a list of partitions or replicas.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// Maximum number of characters that an error shows of an answer.
@@ -67,7 +68,8 @@ struct PartitionStates {
     states: Vec<PartitionState>,
 }
 
-/// The global state of a partition, or with a node the local state of a replica.
+/// An entry of Ignite's lists of partitions. In the *global* list it describes a whole partition.
+/// In the *local* list it describes one replica, and has a `node_name`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PartitionState {
@@ -84,7 +86,8 @@ pub struct RestApi {
     pub url: ServerUrl,
     client: HttpClient,
     timeout: Duration,
-    /// The password, plain and encoded. Empty without a user.
+    /// The password, plain and in Base64, so that error messages can avoid showing it. Empty
+    /// without a login.
     secrets: Vec<String>,
 }
 
@@ -181,7 +184,9 @@ impl RestApi {
         Ok(cluster)
     }
 
-    /// What has leases, and the global and local states of its partitions.
+    /// Finds out whether the leases of this cluster belong to tables or to distribution zones. Also
+    /// returns the list of their partitions (Ignite's *global* states) and the list of their
+    /// replicas (*local* states).
     async fn partition_states(
         &self,
         version: &str,
@@ -210,7 +215,8 @@ impl RestApi {
         self.parse(path, self.request(path).await)
     }
 
-    /// The body of the answer. `None` after the time-out.
+    /// Sends a GET request, and returns the body of the answer. `None` if the request has timed
+    /// out.
     async fn request(&self, path: &str) -> Result<Option<Bytes>, HttpError> {
         let max_bytes = if path.starts_with("recovery/") {
             MAX_LIST_BYTES
@@ -264,7 +270,8 @@ impl RestApi {
         }
     }
 
-    /// The start of a text from the server, in brackets. Empty if it repeats the password.
+    /// The start of a text from the server, in brackets, for an error message. Empty if the text
+    /// contains the password.
     fn quote(&self, text: &str) -> String {
         let is_repeated = |secret: &String| {
             text.contains(secret) || text.contains(&secret.escape_debug().to_string())
@@ -277,7 +284,8 @@ impl RestApi {
     }
 }
 
-/// A value of a configuration. `key` is without the [`UNIT`].
+/// Reads a number from Ignite's configuration, and checks its range. Pass `key` without the suffix
+/// [`UNIT`]: both spellings are tried.
 fn number(configuration: &Value, key: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let find = |unit| configuration.pointer(&format!("/ignite/{}{unit}", key.replace('.', "/")));
     let value = find(UNIT).or_else(|| find("")).and_then(Value::as_u64);

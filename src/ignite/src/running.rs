@@ -1,4 +1,6 @@
-//! [`RunningCluster`]: a cluster as Ignite's REST API shows it.
+//! A running cluster as Ignite's REST API shows it: with nodes, replicas and settings, but without
+//! leases and without the ids of zones. The importer either makes up leases for a
+//! [`RunningCluster`], or matches it with a dump that has the real ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +19,8 @@ use crate::configuration::LeaseSettings;
 pub(crate) struct RunningCluster {
     pub id: Uuid,
     pub nodes: BTreeMap<NodeName, NodeId>,
-    /// Replicas are sorted by name. The API shows no ids of zones: they are numbered in the order
-    /// of their names.
+    /// The replicas of each partition, sorted by name. The API does not show the ids of zones, so
+    /// the zones are numbered in the order of their names.
     pub assignments: Assignments,
     pub ignite: IgniteCluster,
     pub settings: LeaseSettings,
@@ -32,8 +34,8 @@ impl RunningCluster {
         self.ignite.timers.detection(self.nodes.len() as u32)
     }
 
-    /// Leases that start at `time`. Each goes to the replica with the fewest leases of its zone or
-    /// table.
+    /// Makes up a lease for each partition, which starts at `time`. Each goes to the replica that
+    /// has the fewest leases of that zone or table so far.
     pub(crate) fn assume_leases(&self, time: HybridTimestamp) -> Vec<Lease> {
         let expiration = time.plus(self.settings.timings(None).lease_interval);
         let mut of_object = BTreeMap::<_, u64>::new();
@@ -57,8 +59,9 @@ impl RunningCluster {
         leases.collect()
     }
 
-    /// Names the zones of a dump. Returns a warning if the cluster has changed since, and fails for
-    /// another cluster.
+    /// Compares this cluster with the id, the leases and the replicas of a dump, and finds the
+    /// names of the dump's zones. Returns a warning if the cluster has changed since the dump, and
+    /// an error if the dump seems to be of another cluster.
     pub(crate) fn match_dump(
         &mut self,
         id: Option<Uuid>,
@@ -87,9 +90,12 @@ impl RunningCluster {
         ))
     }
 
-    /// Gives the zone names the ids of a dump. A zone keeps its name only if exactly one zone of
-    /// the cluster and one of the dump have its replicas. Returns the first difference between
-    /// both.
+    /// Matches the zones of the REST API, which have only names, with those of a dump, which have
+    /// only ids. Two zones match if they have the same replicas and no other zone has these
+    /// replicas. The names without a match are dropped.
+    ///
+    /// Returns a description of the first difference between the cluster and the dump, if there is
+    /// one.
     fn match_zones(&mut self, dump: &Assignments) -> Option<String> {
         let mut names = std::mem::take(&mut self.ignite.zone_names);
         let mut dumped = by_replicas(dump);

@@ -1,4 +1,5 @@
-//! [`Summary`]: the result of an import.
+//! The [`Summary`] that a finished import returns, and that `leasehold import` prints as text or
+//! JSON.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::configuration::LeaseSettings;
 pub struct Summary {
     /// Number of batches.
     pub batches: u64,
-    /// Their size, bytes.
+    /// The size of all batches together, in bytes.
     pub batch_bytes: u64,
     /// Revision of the first batch.
     pub first_revision: Revision,
@@ -28,22 +29,24 @@ pub struct Summary {
     pub last_time: ClusterTime,
     /// Format of the last batch.
     pub format: String,
-    /// Number of its leases.
+    /// Number of leases in the last batch.
     pub leases: u64,
-    /// Number of its tables.
+    /// Number of tables in the last batch.
     pub tables: u64,
-    /// Number of its zones.
+    /// Number of distribution zones in the last batch.
     pub zones: u64,
-    /// Its tables and zones.
+    /// The tables and zones of the last batch.
     pub objects: Vec<ObjectSummary>,
-    /// Its holders, the nodes with replicas, and those that the REST API shows.
+    /// All known nodes: those that the last batch names, those with replicas, and those that the
+    /// REST API shows.
     pub nodes: Vec<NodeName>,
     /// The voters of the metastorage. Empty without the REST API.
     pub voters: Vec<NodeName>,
-    /// Whether the only batch and the ids of zones are a guess, because the REST API shows
-    /// neither.
+    /// Whether the import has read only the REST API. That shows neither leases nor the ids of
+    /// zones, so both were made up.
     pub has_assumed_holders: bool,
-    /// The number of replicas. `None` if the tables and zones differ in it.
+    /// The number of replicas of each partition. `None` if it is not the same for all tables and
+    /// zones.
     pub replicas: Option<u32>,
     /// Number of leased groups whose replicas are known.
     pub assignments: u64,
@@ -51,7 +54,7 @@ pub struct Summary {
     /// batches.
     #[serde(rename = "lease_interval_ms", with = "as_millis")]
     pub lease_interval: Option<Duration>,
-    /// What the configuration of the cluster shows.
+    /// The timings that were found in Ignite's configuration, without any estimates.
     pub configured: LeaseSettings,
     /// Median time until a dead node leaves the topology. `None` without the REST API.
     #[serde(rename = "detection_ms", with = "as_millis")]
@@ -60,7 +63,7 @@ pub struct Summary {
     pub outages: Option<u64>,
     /// Number of warnings.
     pub warnings: u64,
-    /// `None` without a dump.
+    /// How many lines of each kind the dump had. `None` without a dump.
     pub dump: Option<DumpCounts>,
 }
 
@@ -69,7 +72,8 @@ pub struct Summary {
 pub struct DumpCounts {
     /// All lines.
     pub lines: u64,
-    /// Lines with neither leases nor a stable assignment. They include the configuration.
+    /// Lines that have neither a batch nor the replicas of a partition. This includes the lines of
+    /// the configuration.
     pub other_lines: u64,
     /// Lines that were skipped, because they are damaged.
     pub damaged_lines: u64,
@@ -88,6 +92,6 @@ pub struct ObjectSummary {
     pub name: Option<String>,
     /// Number of partitions.
     pub partitions: u32,
-    /// The largest number of replicas of one of them.
+    /// The largest number of replicas that any of its partitions has.
     pub replicas: u32,
 }

@@ -1,8 +1,8 @@
-//! The JSON of stored records.
+//! Serializes the values that are stored as JSON: the cluster record and outage records.
 
 use serde::Serialize;
 
-/// Serializes a record.
+/// Serializes a cluster record or an outage record.
 ///
 /// # Panics
 /// If JSON can't represent the record's type, for example because it has a map whose keys are

@@ -30,8 +30,8 @@ pub struct StoreFaults {
     pub write_failure_percent: u32,
     /// Percentage of writes with an unknown outcome. Half of them are applied.
     pub unknown_outcome_percent: u32,
-    /// Percentage of reads that return a corrupted value, among those that return a value which
-    /// may be corrupted.
+    /// Percentage of reads in which one value is corrupted. Only reads of keys that may be
+    /// corrupted count: see [`FaultyStore::new`].
     pub corrupt_read_percent: u32,
 }
 
@@ -91,9 +91,9 @@ pub struct FaultyStore {
 impl FaultyStore {
     /// Wraps a store. The same `seed` gives the same sequence of faults.
     ///
-    /// Only values of keys for which `can_corrupt` returns true are corrupted: those with a
-    /// checksum, so that the reader can detect it. `sleep` is called for each delay; this module
-    /// must not sleep itself.
+    /// `can_corrupt` selects the keys whose values may be corrupted. It should select only values
+    /// with a checksum, so that the reader can detect the fault. `sleep` is called for each
+    /// injected delay, so that the caller decides whether real time passes.
     pub fn new(
         store: Arc<dyn Metastorage>,
         faults: StoreFaults,
@@ -292,8 +292,8 @@ mod tests {
         })
     }
 
-    /// Of 1,000 writes: how many were applied, failed, not applied with an unknown outcome, and
-    /// applied with an unknown outcome.
+    /// Makes 1,000 writes, and counts four outcomes in this order: acknowledged, failed, unknown
+    /// but not applied, and unknown but applied.
     fn count_outcomes(faults: &str, seed: u64) -> [u32; 4] {
         let inner = Arc::new(MemoryStore::new());
         let faults = faults.parse().unwrap();

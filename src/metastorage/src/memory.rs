@@ -1,5 +1,8 @@
 //! [`MemoryStore`], a metastorage in memory. It is deterministic, as simulations require, and loses
 //! its content when the process ends.
+//!
+//! The rules of transactions, watches and compaction are in [`mvcc`]. This file only keeps the
+//! versions of the keys in maps, which makes it the shortest example of a store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -39,7 +42,7 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// An empty store with other limits.
+    /// An empty store that rejects transactions above these limits, instead of the default ones.
     pub fn with_limits(limits: Limits) -> Self {
         Self {
             limits,

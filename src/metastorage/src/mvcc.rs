@@ -23,11 +23,12 @@ pub trait History {
     /// The newest version of a key at or below revision `at`, tombstones included.
     fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<Self::Value>>, StoreError>;
 
-    /// Loads a value.
+    /// Returns the bytes of a value. If `value` is only a location, this reads them from the disk.
     fn load_value(&self, value: &Self::Value) -> Result<Bytes, StoreError>;
 
-    /// The newest version at or below `at`, tombstones included, of each key in a range, which is
-    /// not empty. Ignores the range's revision and limit.
+    /// For each key in a range, returns its newest version at or below the revision `at`, which may
+    /// be a tombstone. The caller ensures that the range starts below its end. `range.at` and
+    /// `range.limit` are ignored.
     fn scan(
         &self,
         range: &Range,
@@ -127,10 +128,10 @@ impl Position {
     }
 }
 
-/// Reads a key at a readable revision.
+/// Reads a key at a revision, which must exist and must not be compacted.
 ///
 /// # Errors
-/// Those of the history.
+/// If `history` can't be read.
 pub fn get<H: History>(history: &H, key: &[u8], at: Revision) -> Result<Option<Entry>, StoreError> {
     match history.newest(key, at)? {
         Some(version) => load_entry(history, key.into(), &version),
@@ -138,10 +139,11 @@ pub fn get<H: History>(history: &H, key: &[u8], at: Revision) -> Result<Option<E
     }
 }
 
-/// Reads a range of keys at the readable revision `at`; ignores `range.at`.
+/// Reads a range of keys at the revision `at`, which must exist and must not be compacted.
+/// `range.at` is ignored.
 ///
 /// # Errors
-/// Those of the history.
+/// If `history` can't be read.
 pub fn range<H: History>(
     history: &H,
     range: &Range,
@@ -181,18 +183,18 @@ pub fn load_entry<H: History>(
 /// The result of a transaction, and what the store must write before it returns that result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// The result.
+    /// The reply for the caller of the transaction.
     pub outcome: Outcome,
     /// The new states of the changed keys at the outcome's revision; `None` for deleted ones.
     /// Empty if the transaction changes nothing.
     pub writes: BTreeMap<Bytes, Option<Entry>>,
 }
 
-/// Evaluates a transaction on a store at `revision`. The transaction must have passed
-/// [`Limits::check`].
+/// Evaluates a transaction on a store at `revision`, without writing anything. The transaction must
+/// have passed [`Limits::check`].
 ///
 /// # Errors
-/// Those of the history.
+/// If `history` can't be read.
 pub fn decide<H: History>(
     history: &H,
     revision: Revision,
@@ -274,7 +276,7 @@ fn holds<H: History>(
     Ok(version.map_or(0, |version| version.mod_revision) == expected)
 }
 
-/// The newest version of a key that is not deleted.
+/// The version of a key at `revision`, or `None` if the key does not exist or is deleted then.
 fn live_version<H: History>(
     history: &H,
     key: &[u8],
@@ -400,12 +402,12 @@ fn check_distinct_keys(branch: &[Op]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The versions, each with its key, that become unreadable when `revision` is compacted after all
-/// earlier revisions: the predecessors of the versions it wrote, and its tombstones. The store can
-/// delete them, and then the list of keys that `revision` changed.
+/// Returns the versions that no read can reach once `revision` and all earlier revisions are
+/// compacted. These are the versions that `revision` has overwritten, and the tombstones that it
+/// has written. The store can delete them, and then the list of keys that `revision` changed.
 ///
 /// # Errors
-/// Those of the history.
+/// If `history` can't be read.
 pub fn superseded_versions<H: History>(
     history: &H,
     revision: Revision,
@@ -415,7 +417,8 @@ pub fn superseded_versions<H: History>(
         let Some(version) = history.newest(key, revision)? else {
             continue;
         };
-        // Before a new key there was at most a tombstone, which was deleted with its own revision.
+        // If this revision created the key, it has overwritten nothing. An earlier version could
+        // only be a tombstone, and that was deleted when its own revision was compacted.
         if version.create_revision != revision
             && let Some(previous) = history.newest(key, revision.saturating_sub(1))?
         {
@@ -455,8 +458,10 @@ impl Cursor {
         self.next <= position.revision
     }
 
-    /// Advances over a readable revision whose changes the store still has in memory, if that is
-    /// the next one. Returns its changes of watched keys, if there are any.
+    /// A shortcut for [`next_event`](Self::next_event) that reads no history: `event` has all
+    /// changes of one revision, which the store still has in memory. If that revision is the
+    /// cursor's next one and is readable, the cursor advances over it. Returns the changes to
+    /// watched keys, or `None` if there are none or the cursor did not advance.
     pub fn next_from(&mut self, event: &WatchEvent, position: Position) -> Option<WatchEvent> {
         if event.revision != self.next
             || !self.is_behind(position)
@@ -476,7 +481,8 @@ impl Cursor {
     /// `None` if there is none yet.
     ///
     /// # Errors
-    /// If the revision is compacted, and those of the history. The cursor does not move then.
+    /// If the next revision is compacted, or `history` can't be read. The cursor then stays before
+    /// that revision.
     pub fn next_event<H: History>(
         &mut self,
         history: &H,

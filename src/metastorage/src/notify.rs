@@ -1,5 +1,6 @@
-//! Waiting for a store's next revision: [`Monitor`], a mutex whose changes can be awaited, and
-//! [`Deadline`].
+//! What a watch needs to wait for the next revision of its store: [`Monitor`], a mutex whose
+//! changes can be awaited, and [`Deadline`], which keeps track of the time-out. The etcd client
+//! uses `Deadline` for its timers too.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -12,7 +13,8 @@ use crate::store::{Reason, ReasonKind, StoreError};
 pub struct Monitor<T> {
     state: Mutex<T>,
     changed: Condvar,
-    /// Number of threads in [`wait`](Self::wait). It rises only while the state is locked.
+    /// Number of threads in [`wait`](Self::wait). It rises only while the state is locked, so a
+    /// thread that changes the state and then calls `notify` can't overlook a waiter.
     waiting: AtomicUsize,
 }
 
@@ -27,7 +29,7 @@ impl<T> Monitor<T> {
 
     /// Wakes all threads in [`wait`](Self::wait).
     pub fn notify(&self) {
-        // Waking is a system call, even if no thread waits.
+        // `notify_all` makes a system call even if no thread waits, so it is skipped then.
         if self.waiting.load(Ordering::SeqCst) > 0 {
             self.changed.notify_all();
         }

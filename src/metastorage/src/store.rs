@@ -4,8 +4,8 @@
 //! Each store guarantees:
 //!
 //! * **Revisions ascend.** A private store starts at revision 0, and each change adds 1. In a store
-//!   with other users ([`Metastorage::is_shared`]) their changes count too, so there are gaps
-//!   between ours.
+//!   with other users ([`Metastorage::is_shared`]) their changes count too, so our own revisions
+//!   are not consecutive.
 //! * **Durability.** A transaction is synced to disk before it is acknowledged, unless the store
 //!   [defers that](Metastorage::defers_sync).
 //! * **Linearizable reads.**
@@ -34,15 +34,16 @@ pub const MAX_VALUE_BYTES: usize = 64 << 20;
 /// Number of a change of the store. Revision 0 is the empty store.
 pub type Revision = u64;
 
-/// A shared key or value.
+/// The bytes of a key or a value. They are reference-counted, so that a large value is not copied
+/// for each reader.
 pub type Bytes = Arc<[u8]>;
 
 /// A key's state at some revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// The key.
+    /// The key. In a shared store, it does not include the prefix of the cluster.
     pub key: Bytes,
-    /// Its value.
+    /// The value of the last put. The store treats it as opaque bytes.
     pub value: Bytes,
     /// Revision that created the key. A key that is deleted and put again is a new key.
     pub create_revision: Revision,
@@ -67,7 +68,8 @@ pub enum Condition {
 /// One operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
-    /// Sets a key.
+    /// Sets a key (the first field) to a value (the second). This creates a new revision even if
+    /// the key has that value already.
     Put(Bytes, Bytes),
     /// Deletes a key, if it exists.
     Delete(Bytes),
@@ -82,7 +84,7 @@ pub enum Op {
 /// must not write a key twice.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Transaction {
-    /// Conditions, joined by "and".
+    /// The conditions that must all hold for `success` to run. An empty list always holds.
     pub conditions: Vec<Condition>,
     /// Operations if all conditions hold.
     pub success: Vec<Op>,
@@ -137,7 +139,7 @@ pub struct Outcome {
 pub struct Range {
     /// First key, inclusive.
     pub start: Vec<u8>,
-    /// Last key, exclusive. `None`: no upper bound.
+    /// The key at which the range ends, which is not included. `None` if there is no upper bound.
     pub end: Option<Vec<u8>>,
     /// Revision to read at. `None`: the latest.
     pub at: Option<Revision>,
@@ -173,16 +175,16 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 /// The change of one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// The key.
+    /// The key that was put or deleted.
     pub key: Bytes,
-    /// Its new state; `None` if it was deleted.
+    /// The state of the key after the change, or `None` if the key was deleted.
     pub entry: Option<Entry>,
 }
 
 /// All changes of one revision to the watched keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchEvent {
-    /// The revision.
+    /// The revision of the transaction that made the changes.
     pub revision: Revision,
     /// The changes, in ascending order of keys.
     pub changes: Vec<Change>,
@@ -205,14 +207,14 @@ pub trait Metastorage: Send + Sync {
     /// The latest revision.
     fn revision(&self) -> Result<Revision, StoreError>;
 
-    /// Whether others also use this store, with keys of their own. Then some revisions change none
-    /// of our keys.
+    /// Whether other applications or clusters also use this store, with keys of their own. If so,
+    /// some revisions change none of our keys.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Shortens the times after which a client of several servers tries another one, if the leases
-    /// are short.
+    /// Tells the store the lease interval of the cluster. With short leases, the etcd client waits
+    /// less long for a member before it tries another one. The other stores ignore the call.
     fn set_lease_interval(&self, _lease_interval: Duration) {}
 
     /// The highest revision that any user of the store has compacted, or 0.
@@ -242,9 +244,10 @@ pub trait Metastorage: Send + Sync {
     /// [`StoreError::UnknownOutcome`] the compaction may still be running.
     fn compact(&self, revision: Revision) -> Result<(), StoreError>;
 
-    /// Announces to the other clusters in a shared store that this one needs the history from a
-    /// revision on. That holds for `valid_for`, or until the next call. Returns the oldest revision
-    /// that any cluster needs.
+    /// Announces to the other clusters in a shared store that this cluster needs the history from
+    /// the revision `from` on. The announcement lasts for `valid_for`, or until the next call.
+    /// Returns the oldest revision that any cluster needs, so that the caller does not compact
+    /// beyond it.
     ///
     /// # Errors
     /// If the store can't be read or written.
@@ -252,8 +255,8 @@ pub trait Metastorage: Send + Sync {
         Ok(from)
     }
 
-    /// The size up to which the store takes a transaction, even if nearly all of it is one value,
-    /// bytes.
+    /// The size of the largest transaction that the store accepts, in bytes. A single value may
+    /// make up nearly all of that size.
     fn max_write_bytes(&self) -> u64 {
         MAX_VALUE_BYTES as u64
     }
@@ -263,9 +266,10 @@ pub trait Metastorage: Send + Sync {
         None
     }
 
-    /// If the keys of this store have a prefix in a shared one: another prefix that has one of
-    /// these keys, and that lies inside or around the own. Prefixes that this client may not read
-    /// are skipped.
+    /// Looks for another cluster in a shared store whose key prefix is nested with ours, as `prod/`
+    /// and `prod/test/` are. The keys of two such clusters would get mixed up. A prefix counts as a
+    /// cluster if one of `keys` exists below it. Returns the first such prefix, and skips prefixes
+    /// that this client may not read.
     ///
     /// # Errors
     /// If the store can't be read.
@@ -273,8 +277,8 @@ pub trait Metastorage: Send + Sync {
         Ok(None)
     }
 
-    /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has
-    /// the state of an earlier moment, not before the last sync.
+    /// Whether writes are durable only after [`sync`](Self::sync). A crash returns such a store to
+    /// an earlier state, which includes at least all writes up to the last sync.
     fn defers_sync(&self) -> bool {
         false
     }
@@ -282,7 +286,7 @@ pub trait Metastorage: Send + Sync {
     /// Makes all acknowledged writes durable.
     ///
     /// # Errors
-    /// If they may be lost.
+    /// If the sync fails, so that a crash could still lose these writes.
     fn sync(&self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -294,17 +298,19 @@ pub struct QuotaUsage {
     /// Size of the current values and the history, bytes. After a compaction it may take some
     /// seconds to fall.
     pub used_bytes: u64,
-    /// The limit, bytes.
+    /// The size at which the store refuses all writes, in bytes.
     pub quota_bytes: u64,
 }
 
 impl QuotaUsage {
-    /// Whether more than half is used. History is then compacted whatever its age.
+    /// Whether more than half of the quota is used. The driver then compacts even history that is
+    /// younger than `--retain`.
     pub const fn needs_compaction(self) -> bool {
         self.used_bytes > self.quota_bytes / 2
     }
 
-    /// Whether more than three quarters are used. The rest is kept for renewals.
+    /// Whether more than three quarters of the quota are used. No tables are created then, so that
+    /// the remaining space is left for renewals.
     pub const fn is_nearly_full(self) -> bool {
         self.used_bytes > self.quota_bytes / 4 * 3
     }

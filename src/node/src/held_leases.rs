@@ -1,4 +1,10 @@
-//! [`HeldLeases`]: the leases of a node, with the clock and the settings of their driver.
+//! The leases that a node holds, together with the clock and the settings of the driver that has
+//! sent them.
+//!
+//! A node is connected to all drivers, and keeps an estimate of each one's clock. But its leases
+//! expire on the clock of the driver that has sent the newest batch, which is the driver that it
+//! *follows*. `Node` creates [`HeldLeases`] with the first batch, and keeps it when the connection
+//! closes, because the leases stay valid until they expire.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,18 +19,20 @@ use crate::clock::ClusterClock;
 use crate::replica::{Input, Replica};
 use crate::stale::StaleLeases;
 
-/// What a node knows of a driver that has accepted it.
+/// What a node knows of a driver once the handshake with it has succeeded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DriverView {
-    /// The settings of the driver.
+    /// The driver's answer to the handshake, which has its settings.
     pub welcome: Welcome,
+    /// The node's estimate of this driver's clock.
     pub clock: ClusterClock,
 }
 
-/// A term of one driver.
+/// Says where a batch comes from: from which driver, and from which of its terms. When either
+/// changes, the node keeps only the leases that it is serving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DriverTerm {
-    /// Index of the driver.
+    /// The position of the driver in the node's list of drivers.
     pub driver: usize,
     pub term: u64,
 }
@@ -33,25 +41,35 @@ pub(crate) struct DriverTerm {
 #[derive(Debug)]
 pub(crate) struct HeldLeases {
     pub replica: Replica,
-    /// The node's start in cluster time.
+    /// The cluster time at which this incarnation of the node has started, according to the first
+    /// driver whose time it got.
     pub start_time: ClusterTime,
-    /// The driver that has sent them, while its connection is open.
+    /// The index of the driver that the node follows, whose heartbeats keep `clock` up to date. It
+    /// is the driver that has sent the leases. `None` after its connection has closed, or after it
+    /// has sent a batch that was not newer than the node's.
     pub driver: Option<usize>,
-    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if
-    /// it has stored no newer leases.
+    /// The index of the driver that has last sent an offer, or asked the node to prepare for a
+    /// handover. The answers go to this driver, even if the node's leases are still from another
+    /// one.
     pub offered_by: Option<usize>,
-    /// The term of the last batch.
+    /// The driver and the term from which the node has its newest batch. Unlike `driver`, this
+    /// stays when the connection closes.
     pub term: DriverTerm,
     pub stale: StaleLeases,
+    /// The settings of the driver that has sent the leases.
     pub welcome: Welcome,
+    /// The node's estimate of the clock on which the leases expire.
     pub clock: ClusterClock,
-    /// Delayed inputs of the replica, by local time and a sequence number.
+    /// Inputs that the replica gets later, such as the end of a wait before it accepts an offer.
+    /// The key is the local time at which they are due, and a number from `timer_count` that keeps
+    /// equal times apart.
     pub timers: BTreeMap<(LocalTime, u64), Vec<Input>>,
     pub timer_count: u64,
 }
 
 impl HeldLeases {
-    /// The state of a node without leases that has started at `start_time`.
+    /// Creates the state just before the node applies its first batch, so it has no leases yet and
+    /// follows no driver. `start_time` is the cluster time at which the node has started.
     pub(crate) fn new(
         incarnation: Incarnation,
         start_time: ClusterTime,
@@ -60,6 +78,8 @@ impl HeldLeases {
         is_leaving: bool,
     ) -> Self {
         let mut replica = Replica::new(incarnation, view.welcome.max_skew);
+        // The node was told to leave before it had a replica. The replica must know that too, or
+        // the node would never count as having left.
         if is_leaving {
             replica.leave(start_time, Duration::ZERO);
         }
@@ -84,23 +104,30 @@ impl HeldLeases {
         self.set_welcome(view.welcome);
     }
 
-    /// Prepares for a newer batch, which may be of another term. Returns the batch without its
-    /// [stale](crate::stale) leases, and those of them that the driver must stop prolonging.
+    /// Prepares the node for a newer batch from `source`. If that is another driver or another term
+    /// than before, the accepted leases that the node is not serving now become
+    /// [stale](crate::stale), and it will never serve them.
+    ///
+    /// Returns the update without the stale leases, and the stale leases that the driver must be
+    /// asked to stop prolonging.
     pub(crate) fn enter_term(
         &mut self,
         now: LocalTime,
         source: DriverTerm,
         update: &LeaseUpdate,
     ) -> (LeaseUpdate, Vec<LeaseId>) {
-        // The changes in the update are those since the driver's previous batch. If the node has
-        // applied another batch than that, it must compare all leases.
+        // The update lists its changes since the sender's previous batch. That list is of no use if
+        // the node's batch came from another driver or over an earlier connection, or if the node
+        // has removed stale leases from its batch. The node then compares the two batches itself.
         if self.driver != Some(source.driver) || !self.stale.is_empty() {
             self.replica.right.compare_next_update();
         }
         if self.term != source {
             self.term = source;
             self.stale = StaleLeases::find(&update.batch, &self.replica, self.serving_time(now));
-            // The changes of a new term omit the renewals that the store has lost.
+            // A new term can mean that the store has lost renewals. Leases can then be shorter than
+            // in the node's batch without being listed as changed, so the node compares the two
+            // batches itself.
             self.replica.right.compare_next_update();
         }
         let mut usable = update.clone();
@@ -117,20 +144,27 @@ impl HeldLeases {
         self.replica.set_max_skew(welcome.max_skew);
     }
 
-    /// Cluster time, rounded down to a millisecond like a timestamp.
+    /// The node's estimate of cluster time, rounded down to a millisecond like a timestamp. It does
+    /// not allow for a possible freeze of the machine, so use [`serving_time`](Self::serving_time)
+    /// to decide what the node serves.
     pub(crate) fn time(&self, now: LocalTime) -> Option<ClusterTime> {
         Some(self.clock.cluster_time(now)?.floor_millis())
     }
 
-    /// The [time](Self::time), assuming that the local clock has stood still during the steps of
-    /// the wall clock. It decides what the node serves, but nothing that lasts, because the next
-    /// heartbeat may take it back.
+    /// The cluster time by which the node decides what it serves. It is [`time`](Self::time) plus
+    /// the recent forward steps of the wall clock, because the machine may have been frozen for
+    /// that long.
+    ///
+    /// The driver's next heartbeat may show that there was no freeze, and this time then goes back.
+    /// So don't use it for anything that can't be undone, such as the promise that the node is done
+    /// with a lease.
     #[inline]
     pub(crate) fn serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
         Some(self.exact_serving_time(now)?.floor_millis())
     }
 
-    /// The [serving time](Self::serving_time) before it is rounded down.
+    /// The cluster time by which the node decides what it serves, to the microsecond.
+    /// [`serving_time`](Self::serving_time) explains it, and rounds it down to a millisecond.
     #[inline]
     pub(crate) fn exact_serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
         let time = self.clock.cluster_time(now)?;

@@ -7,8 +7,8 @@
 //!
 //! Begin at the safety rules: `right.rs` (may this node serve a group now?), `clock.rs` (what time
 //! is it on the driver's clock?) and `stale.rs` (which leases count after the store may have lost
-//! writes?). [`Node`] is the whole process, `held_leases.rs` has its leases and the clock on which
-//! they expire, and [`replica`] answers offers.
+//! writes?). [`Node`] is the whole process with its connections. `held_leases.rs` keeps the node's
+//! leases together with the clock on which they expire, and [`replica`] answers offers.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

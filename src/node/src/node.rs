@@ -1,16 +1,21 @@
-//! [`Node`]: a whole node process, without I/O.
+//! [`Node`] is a whole node process, without I/O. It handles the connections to the drivers, and
+//! passes their offers, leases and times to the parts that accept a lease and serve under it.
 //!
 //! A node connects to all drivers and **follows** the one that has sent the newest leases: it
 //! serves under these leases, and judges their expiration by that driver's [clock](crate::clock).
-//! `leasehold node` connects it by sockets, the simulator by its network.
+//! An **incarnation** is one life of a node with one id. If it can't continue, another one starts
+//! without leases.
 //!
-//! The owner calls the `on_` methods and [`tick`](Node::tick). After each call it opens the
-//! connections of [`poll_connect`](Node::poll_connect), sends the bytes of
+//! The **owner** is the code that runs the node: `leasehold node` connects it by sockets, the
+//! simulator by its network. The owner calls the `on_` methods and [`tick`](Node::tick). After each
+//! call it opens the connections of [`poll_connect`](Node::poll_connect), sends the bytes of
 //! [`poll_transmit`](Node::poll_transmit), closes the connections that have a
 //! [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
 //!
-//! The clock of `now` never goes back, and advances while the process is stopped. Before other
-//! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
+//! The argument `now` must come from a monotonic clock that also advances while the process is
+//! stopped. Before other calls, the owner passes the time of the machine to
+//! [`on_wall_clock`](Node::on_wall_clock), so that the node notices if the whole machine was
+//! frozen.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,116 +46,154 @@ use crate::pause::PauseDetector;
 use crate::replica::{DelayedInputs, Input, Output, Replica};
 use crate::service::{Readiness, Service, ServiceConfig};
 
-/// Time until the node connects to a driver again.
+/// How long the node waits before it connects again to a driver whose connection has closed or
+/// failed. The delay shrinks in proportion if the leases are shorter than [`SHORT_LEASE`].
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// A handshake times out like a connection with the cluster's heartbeat interval. That interval may
-/// have changed since the node was last connected, so the node keeps it within these limits.
+/// A handshake's time-out is computed from the heartbeat interval that a driver has last told the
+/// node. The setting could have changed since then, so the node does not trust an extreme value,
+/// and uses at least this interval.
 const MIN_HANDSHAKE_HEARTBEAT: Duration = Duration::from_millis(50);
+/// The upper limit of the heartbeat interval from which the time-out of a handshake is computed.
 const MAX_HANDSHAKE_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// The heartbeat interval that a node assumes at its start. It is that of the default settings.
+/// The heartbeat interval that a node assumes until a driver has told it the real one. It
+/// determines the time-out of the first handshake.
 const FIRST_HEARTBEAT: Duration = Duration::from_millis(250);
 
-/// Shorter pauses of the process are not reported. It shrinks with short leases.
+/// The shortest pause of its process that a node reports to the drivers. The limit shrinks in
+/// proportion if the leases are shorter than [`SHORT_LEASE`].
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// For this time after its start, a node has no reason to prefer the cluster whose driver has
-/// answered first.
+/// If a node that was given no cluster id meets drivers of two clusters within this time after its
+/// start, it ends, because it is mere chance which of them has answered first. Later it stays with
+/// its cluster, and only refuses the other driver.
 const FIRST_CONTACT_TIME: Duration = Duration::from_secs(2);
 
-/// Why the process of a node must end.
+/// Why the process of a node must end. Unlike after other failures, starting again with a new id
+/// would not help.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NodeEnd {
-    /// It was removed from the cluster.
+    /// The node was removed from the cluster while it was running. This is a normal end, not an
+    /// error.
     Removed,
-    /// The driver with this index refuses it for good, for this reason.
+    /// The driver with this index has refused the node for good, and has given this reason. Either
+    /// a newer process has the node's name, or the node is not a member of the cluster.
     Refused(usize, String),
-    /// Its drivers are of these two clusters, and it was given no id.
+    /// The node's drivers belong to these two different clusters, and its settings don't say which
+    /// cluster to follow.
     TwoClusters(ClusterId, ClusterId),
 }
 
-/// Settings of a node that all its incarnations share.
+/// The settings of a node. If the node has to start again with a new id, it gets the same ones,
+/// except that `cluster` then names the cluster that it has joined.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Name of its machine, which decides about compression.
+    /// The name of the node's machine. From it, a driver sees whether the node runs on its own
+    /// machine, and chooses the compression accordingly.
     pub host: String,
-    /// Its availability zone. The replicas of a partition are in as many different ones as
-    /// possible.
+    /// The availability zone of the node, if it has one. The driver spreads the replicas of each
+    /// partition over as many zones as possible.
     pub availability_zone: Option<AvailabilityZone>,
-    /// Supported protocol versions.
+    /// The versions of the exchange protocol that the node offers in its handshake. The driver
+    /// chooses one of them.
     pub versions: VersionRange,
-    /// Batching and compression of its packets.
+    /// How the node collects its messages into packets, and compresses them.
     pub batching: BatchingConfig,
-    /// The program that serves requests under its leases.
+    /// Settings about the program that answers requests under the node's leases, such as its
+    /// address.
     pub service: ServiceConfig,
-    /// Key statistics sample one of this many cost units.
+    /// How sparsely keys are sampled for the key statistics. The key of a request is sampled with
+    /// the probability `cost / sample_every`, where `cost` is the amount of work that the caller
+    /// states for the request.
     pub sample_every: u64,
-    /// Number of drivers. Methods name a driver by its index.
+    /// The number of drivers to which the node connects. The methods of [`Node`] identify a driver
+    /// by an index below this number.
     pub drivers: usize,
-    /// The only cluster to follow. `None` for that of the first driver that answers.
+    /// The only cluster whose drivers the node accepts. With `None`, it joins the cluster of the
+    /// first driver that answers.
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// What a node has done. Only [`Preparing`](Self::Preparing) needs an action.
+/// An event in a node, which the program that runs it can log or check. Only
+/// [`Preparing`](Self::Preparing) needs a reaction, because the node sends its messages to the
+/// drivers itself.
 #[derive(Debug)]
 pub enum NodeOutput {
-    /// The leases that it applies next are the first of another driver or another term.
+    /// The next batch that the node applies comes from another driver or another term than its last
+    /// one. The node keeps only the leases that it is serving at this moment.
     TermChanged,
-    /// It has received newer leases. The changes leave out stale ones.
+    /// The node has applied a newer batch. The first field is that batch as the driver has sent it.
+    /// The second has the differences from the node's previous batch, without the stale leases,
+    /// which the node refuses to serve.
     Applied(Arc<LeaseUpdate>, LeaseChanges),
-    /// It has received an offer.
+    /// A driver has offered the node this lease. The answer, if there is one, follows as
+    /// [`Answered`](Self::Answered).
     Offered(LeaseGranted),
-    /// It gets the leases of these groups after [`Node::on_ready`].
+    /// The node is about to get the leases of these groups. Its service must get ready for them,
+    /// and then call [`Node::on_ready`]. This only happens with [`Readiness::Confirmed`].
     Preparing(Vec<GroupId>),
-    /// It has answered an offer.
+    /// The node has accepted an offer, or has declined it by naming the group's leader.
     Answered(LeaseGrantedResponse),
-    /// It is ready for the leases after some others.
+    /// The node has told the driver that it is ready to succeed the holders of these leases in a
+    /// handover.
     Ready(Ready),
-    /// It is done with the leases that expire until this time.
+    /// The node has promised never to serve again under a lease that expires at or before this
+    /// time.
     Done(HybridTimestamp),
-    /// It requests that a lease is not prolonged.
+    /// The node has asked the driver to stop prolonging one of its leases, because it gives the
+    /// lease up or must not serve it.
     Stop(StopProlongation),
-    /// A load window has ended.
+    /// One of the periods in which the node measures its load has ended. These are the costs and
+    /// the key statistics of its requests in that period.
     Window(Box<KeySnapshot>),
 }
 
-/// One incarnation of a node.
+/// A node as a state machine without I/O, from its start until it ends or fails. A node that starts
+/// again is a new `Node` with a new id, and has none of the old leases.
 #[derive(Debug)]
 pub struct Node {
     incarnation: Incarnation,
     config: NodeConfig,
     started_at: LocalTime,
     random: ChaCha8Rng,
+    /// The connection to each driver, by the driver's index.
     links: Vec<Link>,
-    /// The heartbeat interval that a driver has last named.
+    /// The heartbeat interval from the last handshake with any driver, which sets the time-out of
+    /// the next handshake. `None` until one has succeeded.
     heartbeat: Option<Duration>,
-    /// The interval to assume until then. It doubles after each time-out, because the network may
-    /// be very slow.
+    /// The heartbeat interval that sets the time-out of a handshake while no driver has named the
+    /// real one. It doubles after each time-out, because the network may be very slow.
     assumed_heartbeat: Duration,
     /// The cluster that the node follows, with the latest generation that it has seen.
     cluster: Option<ClusterIdentity>,
     end: Option<NodeEnd>,
+    /// Whether a driver has ever sent this node a lease, which shows that it was a member of the
+    /// cluster.
     has_had_leases: bool,
-    /// `None` until a driver has sent leases and its time.
+    /// The node's leases, and the clock on which they expire. `None` until a driver has sent both
+    /// a batch and its time.
     held: Option<HeldLeases>,
     load_meter: LoadMeter,
     service: Service,
-    /// The load window that is being measured; `None` until cluster time is known.
+    /// The number of the period of cluster time whose load `load_meter` is measuring. `None` until
+    /// the node knows cluster time.
     window: Option<u64>,
     is_leaving: bool,
     pauses: PauseDetector,
     wall_clock_steps: WallClockSteps,
+    /// Why this incarnation can't continue. Once it is set, the node serves nothing.
     failure: Option<String>,
     outputs: Vec<NodeOutput>,
-    /// Empty between calls. It is kept so that a heartbeat needs no allocation.
+    /// A buffer for the events of one call of `on_received`. It is empty between calls, and is
+    /// only kept so that receiving a heartbeat needs no allocation.
     received: Vec<NodeEvent>,
 }
 
-/// The node's link to one driver.
+/// The state of the node's connection to one driver.
 #[derive(Debug)]
 enum Link {
-    /// The node connects at this time.
+    /// There is no connection, and the node tries to open one at this time.
     Closed(LocalTime),
     Connecting,
     Open(Box<OpenLink>),
@@ -159,33 +202,38 @@ enum Link {
 #[derive(Debug)]
 struct OpenLink {
     connection: NodeConnection,
-    /// `None` until the driver has accepted the node.
+    /// The driver's settings and the estimate of its clock. `None` until the handshake has
+    /// succeeded.
     driver: Option<DriverView>,
     pending: Option<PendingLeases>,
 }
 
-/// Leases that the node has received, and can't apply until it has the time of their driver.
+/// A batch that the node has received, but can't apply until the driver that sent it has also told
+/// its time. Without that time, the node can't tell when the leases expire.
 #[derive(Debug)]
 struct PendingLeases {
     update: LeaseUpdate,
     term: u64,
 }
 
-/// Whether a node may judge its leases by the clock of a driver.
+/// Whether it is safe for a node to take a driver's batch, and to judge by that driver's clock from
+/// then on when its leases expire.
 #[derive(Clone, Copy, Debug)]
 enum ClockVerdict {
     Usable,
-    /// The node needs another heartbeat of the driver to decide.
+    /// The node has no time from this driver yet, or none since its own wall clock has jumped. It
+    /// must wait for the driver's next heartbeat.
     Unknown,
-    /// The clock is behind the node's by more than the maximum skew. On it, the node's leases would
-    /// last too long.
+    /// The driver's clock is behind the cluster time that the node has used so far, by more than
+    /// the maximum skew. On that clock, the node's leases would last too long.
     Behind {
         by: Duration,
     },
 }
 
 impl Node {
-    /// A node that has just started. `seed` draws the times of [`Readiness::Simulated`].
+    /// Creates a node that has just started, and has no connections or leases yet. `seed` is only
+    /// used for the random delays of [`Readiness::Simulated`].
     pub fn new(now: LocalTime, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
         Self {
             service: Service::new(&config.service),
@@ -211,42 +259,51 @@ impl Node {
         }
     }
 
-    /// Name and id.
+    /// The node's name, and the id that it has until it restarts. Only leases with this id are its
+    /// own.
     #[inline]
     pub fn incarnation(&self) -> &Incarnation {
         &self.incarnation
     }
 
-    /// What the node has done since the last call.
+    /// Removes and returns the node's events since the last call, oldest first.
     #[inline]
     pub fn take_outputs(&mut self) -> Vec<NodeOutput> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Whether [`take_outputs`](Self::take_outputs) has any.
+    /// Whether [`take_outputs`](Self::take_outputs) would return any events.
     #[inline]
     pub fn has_outputs(&self) -> bool {
         !self.outputs.is_empty()
     }
 
-    /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts
-    /// another one.
+    /// Why this `Node` can't continue, or `None` while it can. After a failure it serves nothing.
+    /// The caller then replaces it by a `Node` with a new id, unless [`end`](Self::end) says that
+    /// the process must end.
     #[inline]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
     }
 
-    /// Why the process must end. The node serves nothing from then on.
+    /// Why the process must end, or `None` while it may continue. Once this is set, the node serves
+    /// nothing.
     pub fn end(&self) -> Option<&NodeEnd> {
         self.end.as_ref()
     }
 
-    /// The cluster that the node follows. Its next incarnation must follow it too.
+    /// The cluster that the node belongs to, or `None` if it has none yet. If the node starts again
+    /// after a [`failure`](Self::failure), pass this on in [`NodeConfig::cluster`], so that it
+    /// can't join another cluster or an earlier generation.
     pub fn cluster(&self) -> Option<ClusterIdentity> {
         self.cluster
     }
 
-    /// Time since the start. It includes the time for which the machine was frozen.
+    /// How long this node has been running. A driver uses it to decide which of two processes with
+    /// the same name has started later.
+    ///
+    /// The monotonic clock misses the time for which the machine was frozen, so the age in cluster
+    /// time counts if that is larger.
     fn age(&self, now: LocalTime) -> Duration {
         let in_cluster_time = self
             .held
@@ -255,13 +312,18 @@ impl Node {
         (now - self.started_at).max(in_cluster_time.unwrap_or(Duration::ZERO))
     }
 
-    // Connections
+    // The following methods open and close the connections to the drivers, and exchange bytes on
+    // them.
 
-    /// Decides whether the node may follow a driver. Closes the connections to all that it must not
-    /// follow.
+    /// Checks the cluster that a driver has named in its handshake. Returns false and closes the
+    /// connection if that is another cluster than the node's, or an earlier generation of it.
+    /// Otherwise the node adopts the driver's cluster and generation.
     fn admit(&mut self, now: LocalTime, driver: usize, offered: ClusterIdentity) -> bool {
         let own = self.cluster.unwrap_or(offered);
         if let Err(reason) = own.check_driver(offered) {
+            // The node has just started with drivers of two clusters, and was not told which one is
+            // right. It ends, rather than join the one that happened to answer first. See the test
+            // `node_that_starts_with_drivers_of_two_clusters_ends`.
             if own.id != offered.id
                 && self.config.cluster.is_none()
                 && now < self.started_at + FIRST_CONTACT_TIME
@@ -274,6 +336,10 @@ impl Node {
             return false;
         }
         self.cluster = Some(offered);
+        // An operator has begun a new generation, for example by restoring a backup. The node must
+        // not take leases from the drivers that still run on the old store, so it disconnects from
+        // them. See the test
+        // `driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects`.
         if offered.generation > own.generation {
             for other in (0..self.links.len()).filter(|other| *other != driver) {
                 if let Some(link) = open_link(&mut self.links, other)
@@ -287,6 +353,8 @@ impl Node {
         true
     }
 
+    /// Handles a driver's notice that this process must end, because a newer process has its name
+    /// or because the node is not a member of the cluster.
     fn on_dismissed(
         &mut self,
         now: LocalTime,
@@ -296,8 +364,13 @@ impl Node {
     ) {
         match dismissal {
             Dismissal::Superseded => self.set_end(NodeEnd::Refused(driver, reason)),
-            // A removed node has no leases. So another driver is active, and has added it again.
+            // The driver says that the node is not in the cluster, but the node is serving, which a
+            // removed node would not be. So the notice is out of date, and is ignored: another
+            // driver is active, and has added the node again.
             _ if self.served_count(now) > 0 => {}
+            // The node is not a member and has never had a lease, so it ends with an error. If it
+            // has had leases, it was a member and was removed while it was disconnected, which the
+            // next arm treats as a normal end.
             Dismissal::NotAMember if !self.has_had_leases => {
                 self.set_end(NodeEnd::Refused(driver, reason));
             }
@@ -310,8 +383,9 @@ impl Node {
         self.failure = Some("the process must end".to_owned());
     }
 
-    /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or
-    /// [`on_closed`](Self::on_closed).
+    /// The index of a driver to which the caller should open a connection now, or `None` if no
+    /// connection is due. The caller reports the result with [`on_connected`](Self::on_connected)
+    /// or [`on_closed`](Self::on_closed).
     #[inline]
     pub fn poll_connect(&mut self, now: LocalTime) -> Option<usize> {
         let mut links = self.links.iter_mut().enumerate();
@@ -321,7 +395,8 @@ impl Node {
         Some(driver)
     }
 
-    /// A connection is open. `address` is where the driver reaches the node's server, if it can.
+    /// Begins the handshake on a connection that the caller has opened to a driver. `address` is
+    /// the `HOST:PORT` of the node's HTTP server, if it has one that the driver can reach.
     pub fn on_connected(&mut self, now: LocalTime, driver: usize, address: Option<String>) {
         let hello = Hello {
             node: self.incarnation.clone(),
@@ -333,11 +408,18 @@ impl Node {
             service_address: self.config.service.address.clone(),
             availability_zone: self.config.availability_zone.clone(),
         };
+        // The connection can break during the handshake without the node being told. To notice that
+        // as quickly as on an established connection, the handshake gets the same time-out, which
+        // depends on the heartbeat interval. See the test
+        // `handshake_times_out_as_soon_as_an_established_connection`.
         let heartbeat = self
             .heartbeat
             .unwrap_or(self.assumed_heartbeat)
             .clamp(MIN_HANDSHAKE_HEARTBEAT, MAX_HANDSHAKE_HEARTBEAT);
         let mut connection = NodeConnection::new(now, hello, &self.config.batching, heartbeat);
+        // The node began to leave before this connection was opened. The driver must learn that
+        // too, or it could give the node new leases. See the test
+        // `stopping_node_announces_its_end_to_a_driver_that_connects_later`.
         if self.is_leaving {
             connection.leave();
         }
@@ -350,8 +432,13 @@ impl Node {
         }
     }
 
-    /// A connection is closed, or could not be opened. The leases stay valid until they expire.
+    /// Records that the connection to a driver has closed, or could not be opened. The node
+    /// connects again after a short delay, and its leases stay valid until they expire.
     pub fn on_closed(&mut self, now: LocalTime, driver: usize) {
+        // The connection has timed out, perhaps because the network is so slow that no handshake
+        // can finish in time. Until a driver has named its heartbeat interval, `assumed_heartbeat`
+        // sets that time-out, so the node would never connect unless it raised this value. The
+        // scenario `stuck-handshake-1` reaches this.
         if matches!(self.close_reason(driver), Some(CloseReason::IdleTimeout(_))) {
             self.assumed_heartbeat = self.assumed_heartbeat.saturating_mul(2);
         }
@@ -367,7 +454,8 @@ impl Node {
         }
     }
 
-    /// Handles bytes from a driver.
+    /// Handles the next bytes that have arrived on the connection to a driver. They need not be
+    /// whole packets.
     pub fn on_received(&mut self, now: LocalTime, driver: usize, bytes: &[u8]) {
         self.detect_pause(now);
         let mut events = std::mem::take(&mut self.received);
@@ -387,8 +475,9 @@ impl Node {
             match event {
                 NodeEvent::Welcome(welcome) => {
                     self.heartbeat = Some(welcome.heartbeat);
-                    // With a longer round trip, each renewal would arrive after the expiration that
-                    // it prolongs.
+                    // If the driver's reply to a heartbeat takes longer than this, the node ignores
+                    // the time in it. Leases are renewed when half of their interval is left, so on
+                    // such a slow connection each renewal would come too late anyway.
                     let max_round_trip = welcome.lease_interval.max(welcome.max_skew) / 2;
                     let mut clock = link
                         .driver
@@ -409,7 +498,9 @@ impl Node {
                 }
                 NodeEvent::Time(heartbeat) => {
                     self.on_time(now, driver, &heartbeat);
-                    // The time can confirm a freeze, which the next heartbeat should report.
+                    // If the wall clock has jumped, the driver's time shows whether the machine was
+                    // frozen. Decide that now, so that the node's next heartbeat can report the
+                    // freeze.
                     if self.pauses.is_freeze_suspected() {
                         self.detect_pause(now);
                     }
@@ -431,12 +522,17 @@ impl Node {
         self.finish_expired(now);
     }
 
+    /// Passes a driver's offers, or its request to prepare for a handover, to the replica. The
+    /// answers go to that driver.
     fn on_offers(&mut self, now: LocalTime, driver: usize, inputs: Vec<Input>) {
         let clock = self.link(driver).and_then(|link| link.driver);
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
-            // A clock that is far behind makes the replica ignore all offers, and no batch may
-            // follow before it answers.
+            // While the node follows no driver, no heartbeat corrects `held.clock`, which can be
+            // far behind after a freeze. The replica would then ignore these offers, because their
+            // timestamps seem to be in the future. The next batch would correct the clock, but the
+            // driver might write none until an offer is answered. So the node takes the clock of
+            // the offering driver now.
             if let Some(DriverView { welcome, clock }) = clock.filter(|_| held.driver.is_none())
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
                 && offered >= own + welcome.max_skew
@@ -447,8 +543,9 @@ impl Node {
         self.step_replica(now, inputs);
     }
 
-    /// The next bytes for a driver. `wall_clock` is the time of the node's machine.
-    /// The node tells the driver how far their clocks differ.
+    /// Returns the next bytes to send to a driver, or `None` if there are none for now.
+    /// `wall_clock` is the time of the node's machine. It is needed for the node's heartbeats,
+    /// which tell the driver how far the driver's clock is from that wall clock.
     pub fn poll_transmit(
         &mut self,
         now: LocalTime,
@@ -456,6 +553,8 @@ impl Node {
         driver: usize,
     ) -> Option<Vec<u8>> {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
+            // Without a recent time of this driver, the node can say nothing that depends on a
+            // clock. It still reports which leases it has applied, and whether its service is down.
             let status = self
                 .status(now, wall_clock, driver)
                 .unwrap_or_else(|| HeartbeatStatus {
@@ -475,13 +574,16 @@ impl Node {
             .poll_transmit(now)
     }
 
-    /// When [`poll_transmit`](Self::poll_transmit) may have bytes again if nothing else happens.
+    /// When the connection to a driver next needs attention if nothing else happens, because bytes
+    /// are due or the connection times out. Call [`tick`](Self::tick) and
+    /// [`poll_transmit`](Self::poll_transmit) then. `None` if there is no open connection.
     #[inline]
     pub fn next_transmit_at(&self, driver: usize) -> Option<LocalTime> {
         Some(self.link(driver)?.connection.next_at())
     }
 
-    /// Why a connection must be closed.
+    /// Why the caller must close the connection to a driver and call
+    /// [`on_closed`](Self::on_closed). `None` while the connection is usable, or if there is none.
     #[inline]
     pub fn close_reason(&self, driver: usize) -> Option<&CloseReason> {
         self.link(driver)?.connection.close_reason()
@@ -492,18 +594,23 @@ impl Node {
         self.link(driver)?.connection.version()
     }
 
-    /// Whether a driver's replies arrive early enough for the node to serve under its leases.
+    /// Whether the node has a recent estimate of a driver's clock. It has none if the driver is not
+    /// connected or does not answer heartbeats, or if the replies take so long that the node
+    /// ignores them (normally more than half of the lease interval).
     pub fn has_time_of(&self, now: LocalTime, driver: usize) -> bool {
         let driver = self.link(driver).and_then(|link| link.driver.as_ref());
         driver.is_some_and(|DriverView { welcome, clock }| clock.is_current(now, welcome.heartbeat))
     }
 
-    /// The driver that has sent the node's leases, while it is connected.
+    /// The index of the driver that has sent the node's leases. `None` before the first batch,
+    /// after that driver's connection has closed, and after that driver has sent an older batch
+    /// than the node already had.
     pub fn followed_driver(&self) -> Option<usize> {
         self.held.as_ref()?.driver
     }
 
-    /// The driver that has sent the node's leases, even if it is no longer connected.
+    /// The index of the driver that has sent the node's leases, even if its connection has closed
+    /// since. `None` before the first batch.
     pub fn last_driver(&self) -> Option<usize> {
         Some(self.held.as_ref()?.term.driver)
     }
@@ -523,7 +630,8 @@ impl Node {
         })
     }
 
-    /// What the next heartbeat says about the node; `None` without the driver's time.
+    /// The status that the node's next heartbeat reports to a driver. `None` if the node has no
+    /// recent estimate of that driver's clock, because much of the status depends on it.
     fn status(
         &self,
         now: LocalTime,
@@ -545,12 +653,19 @@ impl Node {
         if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
             let estimate = held.time(now)?;
             let mut report = held.replica.report(estimate);
-            // If leases have expired while the driver was frozen, the hybrid clock stays at their
-            // expiration. That must not look like a fast clock (`freeze-outlasts-leases.toml`).
+            // The report's timestamp comes from the node's hybrid clock, which never goes back
+            // behind the expiration of a lease for which the node has sent Done. If leases have
+            // expired while the driver was frozen, that timestamp is far ahead of the driver's
+            // clock, which has stood still. The driver would conclude that the node's clock is
+            // fast, and give it no leases. So the node reports its estimate of the driver's clock
+            // instead. See the scenario `freeze-outlasts-leases`.
             if report.sent.time() > estimate + held.welcome.max_skew {
                 report.sent = HybridTimestamp::from_time(estimate);
             }
-            // A clock that has stood still must not look like a wrong one.
+            // After a freeze of the node's machine, the node's estimate of cluster time is behind
+            // until the driver has answered a heartbeat. Meanwhile the node reports at least the
+            // latest timestamp that it has seen from a driver. Otherwise the driver would conclude
+            // that the node's clock is slow.
             let seen = report
                 .last_driver_time
                 .filter(|_| !held.clock.unmeasured().is_zero());
@@ -558,11 +673,18 @@ impl Node {
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
-            // A driver applies Done to the expirations that it knows. A batch of another driver, or
-            // one that the store has lost, may have given the same leases later expirations.
+            // A driver that gets `done_until` replaces a lease at once if the expiration that it
+            // knows is not later than that time. This is unsafe if the node has got a later
+            // expiration for the same lease, from another driver or in a batch that the store has
+            // lost. So only the sender of the node's batch gets `done_until`, and only once it also
+            // covers the leases that this batch has removed or shortened (`held_until`). See the
+            // test `done_goes_only_to_the_driver_of_the_last_batch_and_not_while_leases_are_lost`.
             if held.term.driver == driver && report.leases.held_until <= report.done_until {
                 status.done_until = report.done_until;
             }
+            // While the node's batch has not expired, the clock of the driver that sent it counts
+            // as cluster time. The node tells each driver, including the standbys, how far that
+            // driver's own clock is ahead of cluster time.
             if report.leases.expiration > status.sent {
                 status.ahead_of_cluster = Some(clock.ahead_of(&held.clock)?.trunc_millis());
             }
@@ -570,10 +692,13 @@ impl Node {
         Some(status)
     }
 
-    // Time and leases
+    // The following methods keep the node's estimate of cluster time and its leases up to date.
 
-    /// Takes the time of the node's machine. If it has stepped forwards, the node counts the
-    /// step as time that has passed, until its next heartbeat is answered.
+    /// Takes a reading of the machine's wall clock. Call it before the other methods.
+    ///
+    /// If the wall clock has jumped ahead of the monotonic clock, the machine may have been frozen.
+    /// The node then assumes that this time has passed, and stops serving the leases that would
+    /// have expired, until a driver answers its next heartbeat.
     pub fn on_wall_clock(&mut self, now: LocalTime, wall_clock: WallTime) {
         let Some(step) = self.wall_clock_steps.observe(now, wall_clock) else {
             return;
@@ -583,8 +708,13 @@ impl Node {
                 && let Some(DriverView { welcome, clock }) = &mut link.driver
             {
                 clock.add_unmeasured(step);
+                // The node assumes that the step was a freeze, and so large a freeze can make its
+                // leases expire. But perhaps the wall clock was only set, so the node asks the
+                // driver for its time at once to find out. See the test
+                // `step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval`.
                 if step.floor_millis() > welcome.max_skew {
-                    // A request of this same instant would count as one from before the step.
+                    // The request is a microsecond later than the step, because one with the same
+                    // local time would count as sent before the step.
                     link.connection.request_heartbeat(now + MICROSECOND);
                 }
             }
@@ -598,6 +728,8 @@ impl Node {
         }
     }
 
+    /// Uses a driver's reply to a heartbeat to update the estimate of that driver's clock. Then
+    /// handles the leases that were waiting for that estimate.
     fn on_time(&mut self, now: LocalTime, driver: usize, heartbeat: &Heartbeat) {
         let Some(requested_at) = heartbeat.requested_at else {
             return;
@@ -613,9 +745,11 @@ impl Node {
         if !clock.add_sample(requested_at, heartbeat.time, now, unmeasured) {
             return;
         }
-        // The node follows its driver's clock even if that has fallen behind in a freeze. Its
-        // leases expire on that clock, and a driver that was replaced meanwhile does not
-        // tell its time (`freeze-without-leases.toml`).
+        // The node adopts the new estimate even if the driver's clock has fallen behind, because
+        // the driver was frozen. That is safe: the leases expire on that clock, and a driver that
+        // was replaced during its freeze does not tell its time. If the node kept its later time,
+        // the driver would conclude that the node's clock is fast, and grant it no lease. See the
+        // scenario `freeze-without-leases`.
         if let Some(held) = self
             .held
             .as_mut()
@@ -623,6 +757,9 @@ impl Node {
         {
             held.clock = *clock;
         }
+        // Without a recent estimate of this driver's clock, the node has sent heartbeats without a
+        // timestamp, from which the driver concludes that the node can't serve. Send one with a
+        // timestamp at once.
         if !had_time {
             link.connection.request_heartbeat(now);
         }
@@ -645,10 +782,13 @@ impl Node {
                     link.pending = Some(PendingLeases { update, term });
                 }
             }
-            // The node can't follow this driver, so only a new incarnation can get leases from it.
-            // If its batch is the newest, it is the active driver, whose clock will stay behind.
-            // Waiting would then only let it renew leases that the node can't use
-            // (`frozen-driver-renews-in-vain.toml`).
+            // This driver's clock is so far behind that the node can't take its batches. Only a
+            // restart with a new id and without leases can mend that. The node fails, and so
+            // restarts, if it serves nothing anyway, or if this batch is newer than its own. A
+            // newer batch shows that the sender is the active driver, which would otherwise keep
+            // renewing leases that the node can't use. See the test
+            // `node_restarts_when_cluster_time_goes_back`. See the scenario
+            // `frozen-driver-renews-in-vain`.
             ClockVerdict::Behind { by } => {
                 let is_newest = self
                     .held
@@ -661,8 +801,11 @@ impl Node {
         }
     }
 
-    /// Decides whether the node may judge its leases by the clock of a driver. If this is the first
-    /// driver whose time is known, it first creates `held` with that clock.
+    /// Decides whether it is safe for the node to switch to the clock of the driver that has just
+    /// sent a batch. It is not if that clock is more than the maximum skew behind the one that the
+    /// node has used so far, because the node's leases would then last too long.
+    ///
+    /// For the very first batch, this also creates `held`, with the sender's clock.
     fn compare_clocks(&mut self, source: DriverTerm, view: DriverView) -> ClockVerdict {
         let Some(start_time) = view.clock.cluster_time(self.started_at) else {
             return ClockVerdict::Unknown;
@@ -676,8 +819,10 @@ impl Node {
                 self.is_leaving,
             )
         });
-        // After a step of the wall clock, only the next heartbeat shows whether another driver's
-        // clock is behind.
+        // The node's wall clock has jumped, so the node could have been frozen, and its estimates
+        // of the drivers' clocks are too uncertain to compare. It must not switch to this driver's
+        // clock until the next heartbeat shows whether that clock is behind. The scenario
+        // `frozen-driver-and-node` reaches this.
         let unmeasured = view.clock.unmeasured().floor_millis();
         if held.driver != Some(source.driver) && unmeasured > view.welcome.max_skew {
             return ClockVerdict::Unknown;
@@ -693,8 +838,11 @@ impl Node {
         ClockVerdict::Usable
     }
 
-    /// Applies the leases of a driver whose clock is usable, except the stale ones, and follows
-    /// that driver. If the node has newer leases, it stops following that driver instead.
+    /// Applies a driver's batch if it is newer than the node's, and follows that driver from then
+    /// on. [Stale](crate::stale) leases are left out. If the batch is older, the node stops
+    /// following that driver instead.
+    ///
+    /// The caller must have checked that the driver's clock is not too far behind.
     fn apply_if_newest(
         &mut self,
         now: LocalTime,
@@ -706,13 +854,18 @@ impl Node {
         else {
             return;
         };
-        // The driver repeats the applied leases on a new connection, and may have no reason for
-        // another batch. Without its heartbeats, the node's clock would drift until it counts as
-        // wrong.
+        // After a reconnection, the driver sends the batch that the node already has, and might not
+        // write another for a long time. The node must follow the driver again all the same.
+        // Otherwise no heartbeat would correct `held.clock`, which would drift until the driver
+        // concludes that the node's clock is wrong. See the test
+        // `offers_are_answered_after_a_reconnection_although_no_batch_follows`.
         if held.replica.is_latest(&update) && held.term.driver == source.driver {
             held.follow(source.driver, view);
             return;
         }
+        // The node already has a newer batch, so this one is late, or comes from a driver that was
+        // replaced. The node must use neither the batch nor that driver's clock. See the test
+        // `node_follows_the_newest_leases_and_ignores_a_late_batch`.
         if !held.replica.is_newer(&update) {
             held.driver.take_if(|followed| *followed == source.driver);
             return;
@@ -722,8 +875,9 @@ impl Node {
             self.outputs.push(NodeOutput::TermChanged);
         }
 
-        // This must come before `follow`: it needs the previous driver, and the clock under which
-        // the node has served so far.
+        // `enter_term` must come before `follow`, which overwrites `held.driver` and `held.clock`.
+        // `enter_term` needs their old values, for example to find out which leases the node is
+        // serving.
         let (usable, must_stop) = held.enter_term(now, source, &update);
         for lease in must_stop {
             let stop = StopProlongation::of_stale(lease, &self.incarnation);
@@ -741,7 +895,11 @@ impl Node {
             .push(NodeOutput::Applied(Arc::new(update), changes));
     }
 
-    /// Ignores the inputs until the node follows a driver. The driver repeats its offers.
+    /// Gives inputs to the replica and carries out its outputs: it sends the answers to the
+    /// drivers, and sets timers for the work that takes time.
+    ///
+    /// The inputs are dropped if the node has not got a batch and a driver's time yet. That is
+    /// harmless for offers, because the driver repeats them.
     fn step_replica(&mut self, now: LocalTime, inputs: Vec<Input>) {
         let Some(held) = &mut self.held else {
             return;
@@ -788,7 +946,8 @@ impl Node {
                         connection.stop_prolongation(now, stop);
                     }
                 }
-                // A node has no consensus groups: it leads the groups that it is offered.
+                // The other outputs ask to catch up or to wait, and become timers. `TakeLeadership`
+                // is dropped, because this node runs no raft groups.
                 other => delayed.add(other),
             }
         }
@@ -804,7 +963,9 @@ impl Node {
         }
     }
 
-    /// Sends Done at once, if leases have expired.
+    /// If leases have expired and no request runs under them, promises the drivers that the node is
+    /// done with these leases. The promise goes out in a heartbeat at once, because a handover may
+    /// be waiting for it.
     fn finish_expired(&mut self, now: LocalTime) {
         let done_until = self.held.as_mut().and_then(|held| {
             let time = held.time(now)?;
@@ -819,7 +980,10 @@ impl Node {
         }
     }
 
-    /// Handles expired timers and time-outs.
+    /// Does the work that is due at `now`, such as time-outs of connections, delayed answers to
+    /// offers and the expiration of leases. Call it no later than
+    /// [`next_tick_at`](Self::next_tick_at), and than each driver's
+    /// [`next_transmit_at`](Self::next_transmit_at).
     pub fn tick(&mut self, now: LocalTime) {
         self.detect_pause(now);
         self.connections()
@@ -836,14 +1000,19 @@ impl Node {
         self.close_window(now);
     }
 
-    /// While the node follows a driver, its heartbeats make it run regularly.
+    /// Tells the pause detector that the process is running. A long time between two calls counts
+    /// as a pause only while the node follows a driver, because only then do heartbeats make it run
+    /// regularly.
+    ///
+    /// If the node suspects that its machine was frozen, this also checks the suspicion as soon as
+    /// the driver has sent its time.
     fn detect_pause(&mut self, now: LocalTime) {
         let followed = self.held.as_ref().filter(|held| held.driver.is_some());
-        let max_gap = followed.map(|held| {
+        let max_interval = followed.map(|held| {
             let min = scaled(MIN_PAUSE, held.welcome.lease_interval).ceil_millis();
             held.welcome.heartbeat.saturating_mul(2).max(min)
         });
-        self.pauses.on_run(now.floor_millis(), max_gap);
+        self.pauses.on_run(now.floor_millis(), max_interval);
         if self.pauses.is_freeze_suspected()
             && let Some(held) = followed.filter(|held| held.clock.unmeasured().is_zero())
             && let Some(time) = held.time(now)
@@ -852,7 +1021,10 @@ impl Node {
         }
     }
 
-    /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.
+    /// The next time at which [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has
+    /// something to do, or `None` if nothing is scheduled. Any other call on the node can change
+    /// this time. It leaves out the time-outs of connections, which are in
+    /// [`next_transmit_at`](Self::next_transmit_at).
     pub fn next_tick_at(&self) -> Option<LocalTime> {
         let timer = self
             .held
@@ -873,30 +1045,34 @@ impl Node {
             .min()
     }
 
-    // Serving
+    // The following methods are for the code that serves requests under the node's leases.
 
-    /// The replica, which decides what the node serves, and cluster time, rounded down to a
-    /// millisecond. `None` without leases.
+    /// The replica, which decides what the node serves, and the cluster time to pass to its
+    /// methods. That time is the node's estimate, rounded down to a millisecond. `None` before the
+    /// first batch, and after a [`failure`](Self::failure).
     #[inline]
     pub fn replica(&self, now: LocalTime) -> Option<(&Replica, ClusterTime)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
         Some((&held.replica, held.serving_time(now)?))
     }
 
-    /// The cluster time of [`replica`](Self::replica) before it is rounded down. `None` without
-    /// leases.
+    /// The estimate of cluster time by which the node decides what it serves, to the microsecond.
+    /// The simulator checks that it is never behind the driver's clock. `None` before the first
+    /// batch.
     #[inline]
     pub fn exact_time(&self, now: LocalTime) -> Option<ClusterTime> {
         self.held.as_ref()?.exact_serving_time(now)
     }
 
-    /// Serves a client's request. Returns false if the node may not serve its group.
+    /// Checks that the node may serve a client's request, and counts the request towards the node's
+    /// load. Returns false, and counts nothing, if the node may not serve the request's group.
     pub fn serve(&mut self, now: LocalTime, request: &Request) -> bool {
         self.serve_group(now, request.group, [(&request.key, request.cost)])
     }
 
-    /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve
-    /// the group.
+    /// Checks that the node may serve a group, and counts several requests to it towards the node's
+    /// load. Each request is given as its key and its cost. Returns false, and counts nothing, if
+    /// the node may not serve the group.
     pub fn serve_group(
         &mut self,
         now: LocalTime,
@@ -915,27 +1091,37 @@ impl Node {
         is_served
     }
 
-    /// Begins a request, if the node may serve its group. Returns the lease, and the local time at
-    /// which it expires. The node is not done with the lease until
-    /// [`end_request`](Self::end_request).
+    /// Begins a request if the node may serve its group. Returns the lease, and the local time at
+    /// which it expires, which is the deadline of the request.
+    ///
+    /// Until [`end_request`](Self::end_request), the node does not tell the drivers that it is done
+    /// with the lease, so no successor can start early.
     pub fn begin_request(&mut self, now: LocalTime, group: GroupId) -> Option<(Lease, LocalTime)> {
         let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
         let lease = held.replica.begin_request(group, held.serving_time(now)?)?;
-        // The expiration is rounded down, so that the deadline is never too late.
+        // The deadline must never be too late. So the expiration is rounded down, and the time for
+        // which the machine may have been frozen counts as used up.
         let expiration = lease.expiration.time();
         let deadline = held.clock.local_time(expiration - held.clock.unmeasured());
         Some((lease, deadline.unwrap_or(now)))
     }
 
-    /// Begins a request that ends by itself at the returned time, for a service in another process.
-    /// The node's estimate of cluster time can jump forwards, so without this request the node
-    /// could be done before that time.
+    /// Like [`begin_request`](Self::begin_request), but the request ends by itself at the returned
+    /// deadline. This is for a service in another process, which does not report the end of its
+    /// requests.
+    ///
+    /// The request must count as running, because the node's estimate of cluster time can jump
+    /// forwards and make the lease expire before the deadline. The node would otherwise send Done
+    /// for the lease while the service is still serving under it.
     pub fn begin_timed_request(
         &mut self,
         now: LocalTime,
         group: GroupId,
     ) -> Option<(Lease, LocalTime)> {
         let (lease, deadline) = self.begin_request(now, group)?;
+        // `tick` ends only one timed request per group. If the group already has one,
+        // `extend_request` has moved its end to this deadline, so the request that was just begun
+        // is ended again. Otherwise it would count as running forever.
         if self.service.extend_request(group, deadline) {
             self.end_request(now, group);
         }
@@ -952,19 +1138,22 @@ impl Node {
         }
     }
 
-    /// Whether the last health checks of the service have failed.
+    /// Whether the service has failed its last two health checks, or has health checks and has not
+    /// passed one yet.
     pub fn is_service_down(&self) -> bool {
         self.service.is_down()
     }
 
-    /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are
+    /// Tells the node that its service is ready for these groups, so that it can accept their
+    /// offers or agree to their handovers. Groups that no [`NodeOutput::Preparing`] has named are
     /// ignored.
     pub fn on_ready(&mut self, now: LocalTime, groups: &[GroupId]) {
         let inputs = self.service.release(groups);
         self.step_replica(now, inputs);
     }
 
-    /// Ends a request.
+    /// Ends a request that [`begin_request`](Self::begin_request) has begun. If it was the last one
+    /// under an expired lease, the node tells the drivers that it is done with that lease.
     pub fn end_request(&mut self, now: LocalTime, group: GroupId) {
         if self
             .held
@@ -975,7 +1164,8 @@ impl Node {
         }
     }
 
-    /// The leases under which the node serves, ascending by group: all, or those after a group.
+    /// The leases under which the node may serve now, in ascending order of their groups. With
+    /// `after`, the list begins after that group, so that a caller can read it in pages.
     pub fn leases(&self, now: LocalTime, after: Option<GroupId>) -> impl Iterator<Item = Lease> {
         self.replica(now)
             .into_iter()
@@ -987,8 +1177,12 @@ impl Node {
             })
     }
 
-    /// The expiration of the leases that were prolonged last. `None` if the common expiration is
-    /// too late for that: while most leases are only offered, it can be theirs.
+    /// The expiration that the last renewal has given to the node's leases. A lease that expires
+    /// earlier was left out of that renewal, so it is ending.
+    ///
+    /// This is the common expiration of the node's batch. The result is `None` before the first
+    /// batch, and if the common expiration is too far ahead to come from a renewal. That happens
+    /// when most leases are only offered, because it is then their deadline for accepting.
     pub fn prolonged_until(&self, now: LocalTime) -> Option<HybridTimestamp> {
         let held = self.held.as_ref()?;
         let longest = held
@@ -999,13 +1193,15 @@ impl Node {
         (common.time() <= held.time(now)? + longest).then_some(common)
     }
 
-    /// Number of these leases.
+    /// The number of leases under which the node may serve now. This is much cheaper than counting
+    /// [`leases`](Self::leases).
     pub fn served_count(&self, now: LocalTime) -> u64 {
         self.replica(now)
             .map_or(0, |(replica, time)| replica.served_count(time))
     }
 
-    /// After a long stop, only the window in which it began and the latest one are closed.
+    /// The node measures its load in *windows*, which are fixed periods of cluster time. If the
+    /// current window is over, this outputs its load and begins the next one.
     fn close_window(&mut self, now: LocalTime) {
         let Some(time) = self.held.as_ref().and_then(|held| held.time(now)) else {
             return;
@@ -1013,6 +1209,9 @@ impl Node {
         let present = window_at(time);
         self.window.get_or_insert(present);
         while let Some(ended) = self.window.filter(|window| *window < present) {
+            // Many load windows can end during a long pause of the process. Only the first and the
+            // last of them are reported, because no request was served in the others. See the test
+            // `load_windows_count_served_requests_only`.
             self.window = Some((ended + 1).max(present - 1));
             self.outputs.push(NodeOutput::Window(Box::new(
                 self.load_meter.close_window(ended),
@@ -1020,13 +1219,16 @@ impl Node {
         }
     }
 
-    /// Gives up the lease of a group, in favour of the candidate if there is one.
+    /// Asks the driver to stop prolonging the node's lease of a group, and proposes `candidate` as
+    /// the next holder. The node still serves the group until the lease expires. Does nothing if it
+    /// is not serving the group.
     pub fn resign(&mut self, now: LocalTime, group: GroupId, candidate: Option<NodeName>) {
         self.step_replica(now, vec![Input::Resign(group, candidate)]);
     }
 
-    /// Prepares the end of the node: it gets no new leases, and those that it has are not
-    /// prolonged.
+    /// Tells the drivers that the node is about to end, so that they give it no new leases and move
+    /// its leases to other nodes. The node keeps serving them until they expire. Its process may
+    /// end once [`has_left`](Self::has_left) is true.
     pub fn leave(&mut self, now: LocalTime) {
         if !std::mem::replace(&mut self.is_leaving, true) {
             self.connections().for_each(NodeConnection::leave);
@@ -1038,7 +1240,8 @@ impl Node {
         }
     }
 
-    /// Whether the node may end: it is leaving, and done with all its leases.
+    /// Whether the process may end without interrupting any group: the node is
+    /// [leaving](Self::leave), all its leases have expired, and no request is running.
     #[inline]
     pub fn has_left(&self, now: LocalTime) -> bool {
         self.is_leaving
@@ -1047,7 +1250,8 @@ impl Node {
                 .is_none_or(|(replica, time)| replica.has_left(time))
     }
 
-    /// Whether the node is going to end.
+    /// Whether [`leave`](Self::leave) or [`close`](Self::close) was called. A leaving node may
+    /// still be serving.
     pub fn is_leaving(&self) -> bool {
         self.is_leaving
     }

@@ -1,17 +1,27 @@
-//! [`PauseDetector`]: finds the times in which a node's process did not run.
+//! Finds the times in which a node's process did not run, and therefore served nothing. The node
+//! reports them in its heartbeats, so that the driver can record them as outages. Whether the node
+//! may serve does not depend on this file.
+//!
+//! If only the process was stopped, the monotonic clock shows the pause as a long time between two
+//! runs. If the whole machine was *frozen*, that clock has stood still, and only the wall clock
+//! jumps ahead. Such a jump can also mean that the clock was set, so a freeze is only *suspected*
+//! until the node has got the driver's time again.
 
 use std::time::Duration;
 
 use leasehold_format::model::lease::Pause;
 use leasehold_format::model::time::{ClusterTime, LocalTime};
 
-/// A pause is in all reports for this time after its end, because reports can be lost.
+/// For how long after its end a pause is repeated in each report to the drivers, because a single
+/// report can be lost.
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
-/// A smaller step of the wall clock is taken for drift.
+/// The smallest forward jump of the wall clock for which the node suspects that its machine was
+/// frozen. A smaller jump is not reported as a pause.
 const MIN_STEP: Duration = Duration::from_millis(50);
 
-/// Finds pauses in the times at which a process runs.
+/// Notices that a process was paused. The process calls [`on_run`](Self::on_run) whenever it runs,
+/// and too long a time between two calls counts as a pause.
 #[derive(Debug, Default)]
 pub struct PauseDetector {
     last_run: Option<LastRun>,
@@ -23,43 +33,49 @@ pub struct PauseDetector {
 #[derive(Clone, Copy, Debug)]
 struct WallClockStep {
     at: LocalTime,
-    /// Cluster time at the step, if the machine was not frozen.
+    /// The node's estimate of cluster time at the step, on the assumption that the machine was not
+    /// frozen.
     cluster_time: ClusterTime,
     size: Duration,
 }
 
-/// A pause of the process.
 #[derive(Clone, Copy, Debug)]
 struct EndedPause {
     duration: Duration,
     end: LocalTime,
 }
 
-/// When the process last ran.
 #[derive(Clone, Copy, Debug)]
 struct LastRun {
     at: LocalTime,
-    /// The longest time until it runs again if it is not paused.
-    max_gap: Duration,
+    /// The process is expected to run again within this time. If it takes longer, it was paused.
+    max_interval: Duration,
 }
 
 impl PauseDetector {
-    /// Records that the process runs. If its next run is more than `max_gap` later, that is a
-    /// pause. `None` if no timer makes it run within such a time.
-    pub fn on_run(&mut self, now: LocalTime, max_gap: Option<Duration>) {
+    /// Records that the process is running at `now`. If the next call comes more than
+    /// `max_interval` later, the time in between counts as a pause.
+    ///
+    /// Pass `None` if no timer makes the process run regularly, because a long time without a call
+    /// then means nothing.
+    pub fn on_run(&mut self, now: LocalTime, max_interval: Option<Duration>) {
         if let Some(last) = self.last_run
-            && now > last.at + last.max_gap
+            && now > last.at + last.max_interval
         {
             self.last_pause = Some(EndedPause {
                 duration: now - last.at,
                 end: now,
             });
         }
-        self.last_run = max_gap.map(|max_gap| LastRun { at: now, max_gap });
+        self.last_run = max_interval.map(|max_interval| LastRun {
+            at: now,
+            max_interval,
+        });
     }
 
-    /// Records a forward step of the wall clock. `cluster_time` is the node's estimate without that
-    /// step.
+    /// Records that the wall clock has jumped ahead by `size`, which could mean that the machine
+    /// was frozen. `cluster_time` is the node's estimate of cluster time on the assumption that it
+    /// was not.
     pub(crate) fn on_wall_clock_step(
         &mut self,
         now: LocalTime,
@@ -77,31 +93,41 @@ impl PauseDetector {
         }
     }
 
-    /// Whether the wall clock has stepped, and the node has not measured cluster time since.
+    /// Whether the wall clock has jumped ahead, as it does after a freeze of the machine, and the
+    /// node has not yet got a driver's time to check that.
     pub(crate) fn is_freeze_suspected(&self) -> bool {
         self.suspected_freeze.is_some()
     }
 
-    /// Takes cluster time that was measured after a step of the wall clock. It shows for how long
-    /// the machine was frozen.
+    /// Decides whether a forward step of the wall clock was a freeze of the machine. `cluster_time`
+    /// must be based on a driver's reply from after the step. If it has advanced further than the
+    /// monotonic clock, the machine was frozen for the difference.
     pub(crate) fn on_time_measured(&mut self, now: LocalTime, cluster_time: ClusterTime) {
         let Some(step) = self.suspected_freeze.take() else {
             return;
         };
         let expected = step.cluster_time + (now - step.at);
         let duration = (cluster_time - expected).min(step.size);
-        if self.last_run.is_some_and(|last| duration > last.max_gap) {
+        if self
+            .last_run
+            .is_some_and(|last| duration > last.max_interval)
+        {
             self.last_pause = Some(EndedPause {
                 duration,
                 end: step.at,
             });
         } else if let Some(pause) = &mut self.last_pause {
-            // The monotonic clock has missed this part of the time since the last pause.
+            // The freeze is too short to be reported itself. But the monotonic clock has stood
+            // still during it, so the previous pause has ended longer ago than that clock says.
+            // Moving its end back corrects that. See the test
+            // `freeze_is_reported_once_the_time_is_measured`.
             pause.end -= duration;
         }
     }
 
-    /// The last pause, if it is known to be recent.
+    /// The last pause, if it has ended recently enough to be reported to the drivers. While the
+    /// node suspects a freeze, the result is `None`, because it can't tell how long ago the pause
+    /// has ended.
     pub fn recent(&self, now: LocalTime) -> Option<Pause> {
         let EndedPause { duration, end } =
             self.last_pause.filter(|_| !self.is_freeze_suspected())?;
@@ -128,8 +154,8 @@ mod tests {
     #[test]
     fn only_a_gap_that_a_timer_should_have_prevented_is_a_pause() {
         let mut detector = PauseDetector::default();
-        for (now, max_gap) in [(0, None), (5_000, Some(ms(2_000))), (7_000, Some(ms(500)))] {
-            detector.on_run(at_ms(now), max_gap);
+        for (now, max_interval) in [(0, None), (5_000, Some(ms(2_000))), (7_000, Some(ms(500)))] {
+            detector.on_run(at_ms(now), max_interval);
             assert_eq!(detector.recent(at_ms(now)), None);
         }
         detector.on_run(at_ms(8_200), None);
@@ -153,13 +179,14 @@ mod tests {
         };
         assert_eq!(pauses.recent(at_ms(5_300)), pause(ms(300)));
 
-        // A freeze that is too short for a report still adds to the age of the last one.
+        // A freeze of 600 ms is too short to be reported, but it adds to the time since the first
+        // freeze.
         pauses.on_wall_clock_step(at_ms(5_400), ClusterTime::from_millis(73_400), ms(600));
         assert_eq!(pauses.recent(at_ms(5_400)), None);
         pauses.on_time_measured(at_ms(5_500), ClusterTime::from_millis(74_100));
         assert_eq!(pauses.recent(at_ms(5_500)), pause(ms(1_100)));
 
-        // The wall clock was only set.
+        // This time cluster time has not jumped with the wall clock, so the machine was not frozen.
         pauses.on_wall_clock_step(at_ms(5_600), ClusterTime::from_millis(74_200), ms(9_000));
         pauses.on_time_measured(at_ms(5_700), ClusterTime::from_millis(74_300));
         assert_eq!(pauses.recent(at_ms(5_700)), pause(ms(1_300)));

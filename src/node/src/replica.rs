@@ -1,5 +1,12 @@
-//! A node's part of the lease protocol: it answers offers, and reports to the drivers. Its `Right`
-//! decides what it serves.
+//! A node's part of the negotiation of leases. [`Replica`] answers the driver's offers, prepares
+//! for handovers, and applies the batches that the driver sends. Whether the node may then serve is
+//! decided in `right.rs`.
+//!
+//! One `Replica` handles all groups of its node. It assumes that the replicas of each group form a
+//! raft group, as in Apache Ignite: a node accepts an offer only if it is the group's leader or the
+//! offer is *forced*, and only after it has *caught up*, which means that its copy of the group's
+//! data is up to date. The replica does none of that work itself. It asks for it with an
+//! [`Output`], and learns from a later [`Input`] that it is finished.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -21,28 +28,35 @@ use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
 
-/// Input of a replica.
+/// An event that [`Replica::step`] handles: a message from the driver, the end of some work that
+/// the replica has asked for, or the wish to give up a lease.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The driver offers a lease.
     Offered {
-        /// The offer.
+        /// The offered lease. The node must accept it before the offer's expiration.
         offer: LeaseGranted,
-        /// The group's raft leader; `None` during an election.
+        /// The leader of the raft group that the partition's replicas form, or `None` during an
+        /// election. The node only accepts if it is this leader, or if the driver has set `force`
+        /// in the offer.
         leader: Option<NodeName>,
     },
-    /// The group's data is up to date, or an [`Output::Wait`] is over. With the start of the lease.
+    /// An [`Output::CatchUp`] has brought the group's data up to date, or an [`Output::Wait`] is
+    /// over. The timestamp is the start of the offered lease, copied from that output.
     CaughtUp(GroupId, HybridTimestamp),
-    /// The driver has chosen this node for the next leases of some groups.
+    /// The driver plans to hand the leases of some groups over to this node, and asks it to get
+    /// ready.
     Prepare(Prepare),
-    /// The groups of an [`Output::Prepare`] are up to date.
+    /// The data that an [`Output::Prepare`] has asked for is up to date. The leases are copied from
+    /// that output.
     Prepared(Arc<[LeaseId]>),
-    /// Give up the lease of a group, in favour of the candidate if there is one.
+    /// The node wants to give up its lease of a group. It can name another node as the candidate
+    /// for the next lease.
     Resign(GroupId, Option<NodeName>),
 }
 
 impl Input {
-    /// The groups that the input is about.
+    /// The groups that the input is about: one for an offer, and possibly many for a handover.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
         let (one, list) = match self {
             Self::Offered { offer, .. } => (Some(offer.group), &[][..]),
@@ -53,35 +67,45 @@ impl Input {
     }
 }
 
-/// Output of a replica.
+/// Something that the caller of [`Replica::step`] must do for the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Send the answer to the driver.
+    /// Send the driver this answer to an offer, which accepts the lease or names the group's leader
+    /// instead.
     Answer(LeaseGrantedResponse),
-    /// Become the raft leader of the group.
+    /// Make this node the raft leader of the group, because it has accepted an offer that the
+    /// driver has forced on it.
     TakeLeadership(GroupId),
-    /// Bring the group's data up to date, then input [`Input::CaughtUp`].
+    /// Bring the group's data up to date for the offered lease with this start. Then pass the group
+    /// and the start back in an [`Input::CaughtUp`].
     CatchUp(GroupId, HybridTimestamp),
-    /// Input [`Input::CaughtUp`] after this time.
+    /// The offered lease with this start can't be accepted yet, because the group's previous lease
+    /// may still be valid. After the duration, pass the group and the start back in an
+    /// [`Input::CaughtUp`].
     Wait(GroupId, HybridTimestamp, Duration),
-    /// Bring the data of these leases' groups up to date, then input [`Input::Prepared`].
+    /// These leases of other nodes are going to be handed over to this one. Bring the data of their
+    /// groups up to date, and then pass the leases back in an [`Input::Prepared`].
     Prepare(Arc<[LeaseId]>),
-    /// Send the answer to the driver.
+    /// Tell the driver that this node is ready for the handover of these leases.
     Ready(Ready),
-    /// Request from the driver that the lease is not prolonged.
+    /// Ask the driver to stop prolonging this lease of the node.
     Stop(StopProlongation),
 }
 
-/// The inputs that follow from the outputs of a list of inputs, after a delay.
+/// Collects the outputs in which a replica asks to catch up or to wait, and turns them into the
+/// inputs that report the end of that work. The caller gives these inputs to the replica after a
+/// delay.
 #[derive(Debug, Default)]
 pub struct DelayedInputs {
+    /// The inputs that are due when the data of their groups is up to date.
     caught_up: Vec<Input>,
-    /// By delay.
+    /// The inputs that end an [`Output::Wait`], grouped by the length of that wait.
     waits: BTreeMap<Duration, Vec<Input>>,
 }
 
 impl DelayedInputs {
-    /// Adds the input that an output asks for, if it asks for one.
+    /// Remembers the input with which the replica expects `output` to be answered. Outputs that
+    /// need no answer, such as messages to the driver, are ignored.
     pub fn add(&mut self, output: Output) {
         match output {
             Output::CatchUp(group, start) => self.caught_up.push(Input::CaughtUp(group, start)),
@@ -95,8 +119,9 @@ impl DelayedInputs {
         }
     }
 
-    /// The lists of inputs, each with its delay. All groups catch up together, in the time that
-    /// `catch_up` returns.
+    /// Returns the collected inputs in lists, each with the delay after which the replica should
+    /// get that list. All groups that have to bring their data up to date are in one list.
+    /// `catch_up` returns the delay of that list, and is not called if there are no such groups.
     pub fn into_lists(
         self,
         catch_up: impl FnOnce() -> Duration,
@@ -106,27 +131,33 @@ impl DelayedInputs {
     }
 }
 
-/// The lease protocol of one node, from its start until its process ends.
+/// The part of a node that answers offers and applies the driver's batches, for all of the node's
+/// groups. It lives as long as one incarnation of the node.
 #[derive(Debug)]
 pub struct Replica {
-    /// What the node may serve. The replica dereferences to it.
+    /// Has the node's leases, and decides what it may serve. Its methods can be called directly on
+    /// the replica, through `Deref`.
     pub right: Right,
     incarnation: Incarnation,
     max_skew: Duration,
-    /// Number of updates that were applied.
     applied_count: u64,
-    /// The changes of the last applied update.
     last_changes: LeaseChanges,
-    /// The latest time on a driver's clock that the node has seen.
+    /// The latest timestamp of a driver that the node has seen in a message or a batch. The node
+    /// reports it together with its own time. If its own time is much earlier, the driver
+    /// concludes that the node's clock is slow.
     last_driver_time: Option<HybridTimestamp>,
-    /// When the last offer that has arrived was sent.
+    /// When the driver sent the latest offer that has reached the node. It is a field of the
+    /// node's reports, but the driver does not use it.
     last_offer_time: Option<HybridTimestamp>,
     /// The latest offer of each group, until its lease is published or replaced. Declined offers
     /// are kept too, to recognise earlier ones that arrive late.
     offers: GroupMap<PendingOffer>,
-    /// Whether the node has ever accepted a lease or been ready for one.
-    has_agreed: bool,
-    /// Once the node has announced its end: it does not end before this time.
+    /// Whether the node has ever accepted an offer or reported that it is ready for a handover. If
+    /// so, a lease could be on its way to the node, so [`leave`](Self::leave) makes the node stay
+    /// a little longer.
+    has_agreed_to_lease: bool,
+    /// The earliest time at which a leaving node is allowed to end its process. `None` until
+    /// [`leave`](Self::leave) is called.
     leaves_at: Option<HybridTimestamp>,
 }
 
@@ -138,10 +169,12 @@ struct PendingOffer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OfferState {
-    /// The group's data is not up to date, or the previous lease may not have expired.
+    /// The node is going to accept the offer, but still waits for the group's data to be up to
+    /// date, or for the previous lease to expire on every clock.
     CatchingUp,
     Accepted,
-    /// This node did not lead the group. It may do so when the offer is repeated.
+    /// The node has not accepted the offer, because it was not the group's raft leader. It decides
+    /// again if the offer is repeated, because it may be the leader by then.
     Declined,
 }
 
@@ -157,33 +190,36 @@ impl Replica {
             last_driver_time: None,
             last_offer_time: None,
             offers: GroupMap::new(),
-            has_agreed: false,
+            has_agreed_to_lease: false,
             leaves_at: None,
         }
     }
 
-    /// Changes the maximum skew.
     pub(crate) fn set_max_skew(&mut self, max_skew: Duration) {
         self.max_skew = max_skew;
         self.right.clock.set_max_skew(max_skew);
     }
 
-    /// The node's name and id.
+    /// The node's name, and the id that it has until it restarts. Only leases with this id are its
+    /// own.
     pub fn incarnation(&self) -> &Incarnation {
         &self.incarnation
     }
 
-    /// Number of updates that were applied.
+    /// How many batches the node has applied. From this number, the simulator can tell whether the
+    /// node's leases have changed since it last looked.
     pub fn applied_count(&self) -> u64 {
         self.applied_count
     }
 
-    /// The changes of the last applied update.
+    /// The differences between the node's newest batch and the one that it had before.
     pub fn last_changes(&self) -> &LeaseChanges {
         &self.last_changes
     }
 
-    /// Returns the report for the driver. `physical` is the node's estimate of cluster time.
+    /// The report with which the node tells the drivers about its clock and its leases. `physical`
+    /// is the node's estimate of cluster time. The field `pause` is left empty, because only the
+    /// caller knows when the process was last paused.
     pub fn report(&self, physical: ClusterTime) -> NodeReport {
         NodeReport {
             node: self.incarnation.id,
@@ -197,7 +233,8 @@ impl Replica {
         }
     }
 
-    /// Whether the node may serve a request to a group now. `physical` as for [`step`](Self::step).
+    /// Whether the node may serve a request to a group now. `physical` is the node's estimate of
+    /// cluster time.
     pub fn serves(&self, group: GroupId, physical: ClusterTime) -> bool {
         inject!(
             ServeFromGrant,
@@ -208,7 +245,8 @@ impl Replica {
         self.right.served_row(group, physical).is_some()
     }
 
-    /// Number of the leases under which it may serve. It does not read the rows.
+    /// The number of leases under which the node may serve now. This is cheap, because it uses the
+    /// counts that the batch keeps, and does not look at each lease.
     pub(crate) fn served_count(&self, physical: ClusterTime) -> u64 {
         let time = self.time(physical);
         let valid = self
@@ -218,7 +256,9 @@ impl Replica {
         valid.map(|(.., count)| count as u64).sum()
     }
 
-    /// Begins a request, if the node may serve its group: see `Right::begin_request`.
+    /// Begins a request if the node may serve its group, and returns the lease. Until the caller
+    /// ends the request with `end_request`, the node does not report that it is done with that
+    /// lease.
     pub fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         inject!(
             ServeFromGrant,
@@ -229,10 +269,11 @@ impl Replica {
         self.right.begin_request(group, physical)
     }
 
-    /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for
-    /// a tenth of the lease interval at least.
+    /// Records that the node is leaving the cluster. If it has ever agreed to take a lease, the
+    /// driver may be storing such a lease just now. So the node then stays for at least a tenth of
+    /// the lease interval, in which that lease can arrive.
     pub(crate) fn leave(&mut self, physical: ClusterTime, lease_interval: Duration) {
-        let linger = if self.has_agreed {
+        let linger = if self.has_agreed_to_lease {
             lease_interval / 10
         } else {
             Duration::ZERO
@@ -241,12 +282,14 @@ impl Replica {
             .get_or_insert(self.time(physical).plus(linger));
     }
 
-    /// Whether the node has announced its end, and is done with all leases.
+    /// Whether a leaving node may end: it has stayed for as long as [`leave`](Self::leave) demands,
+    /// all its leases have expired, and no request is running.
     pub(crate) fn has_left(&self, physical: ClusterTime) -> bool {
         self.leaves_at.is_some_and(|at| at <= self.time(physical)) && self.is_done_with_all()
     }
 
-    /// Only for the injected bug `ServeFromGrant`.
+    /// Whether the node has accepted an unexpired offer for the group. That gives it no right to
+    /// serve, so only the injected bug `ServeFromGrant` calls this.
     fn has_accepted(&self, group: GroupId, time: HybridTimestamp) -> bool {
         self.offers.get(&group).is_some_and(|pending| {
             pending.state == OfferState::Accepted && time < pending.offer.expiration
@@ -261,12 +304,15 @@ impl Replica {
             Input::CaughtUp(group, start) => self.on_caught_up(physical, group, start, out),
             Input::Prepare(prepare) => {
                 self.last_driver_time = self.last_driver_time.max(Some(prepare.sent));
+                // If the Prepare's timestamp is ahead of the node's clock by more than the maximum
+                // skew, one of the two clocks is wrong. The node then ignores the Prepare, as it
+                // would ignore an offer.
                 if !prepare.sent.after(self.time(physical), self.max_skew) {
                     out.push(Output::Prepare(prepare.leases));
                 }
             }
             Input::Prepared(leases) if self.leaves_at.is_none() => {
-                self.has_agreed = true;
+                self.has_agreed_to_lease = true;
                 let node = self.incarnation.id;
                 out.push(Output::Ready(Ready { node, leases }));
             }
@@ -291,17 +337,26 @@ impl Replica {
     ) {
         self.last_driver_time = self.last_driver_time.max(Some(offer.sent));
         self.last_offer_time = self.last_offer_time.max(Some(offer.sent));
+        // The offer's timestamp is ahead of the node's clock by more than the maximum skew, so one
+        // of the two clocks is wrong. The node then can't judge the times of the lease, and does
+        // not answer. See the test
+        // `expired_offer_and_offer_from_a_clock_beyond_the_skew_are_ignored`.
         if !self.right.clock.observe(physical, offer.sent) {
             return;
         }
         let (group, start) = (offer.group, offer.start);
         if let Some(known) = self.offers.get(&group) {
+            // This offer arrives late: the node already has a newer one for the group. See the test
+            // `offer_older_than_a_declined_one_is_ignored`.
             if known.offer.start > start {
                 return;
             }
             if known.offer.start == start {
                 match known.state {
                     OfferState::CatchingUp => return,
+                    // The driver has repeated an offer that the node has already accepted. The
+                    // first answer could have been lost, so the node sends it again. See the test
+                    // `leader_accepts_an_offer_after_it_has_caught_up`.
                     OfferState::Accepted => {
                         self.send_answer(physical, group, start, GrantDecision::Accepted, out);
                         return;
@@ -310,7 +365,9 @@ impl Replica {
                 }
             }
         }
-        // A repeated offer can arrive after its lease was published or replaced.
+        // A repeated offer can arrive after its lease was published or replaced, when the node has
+        // already forgotten the offer. It must not start the negotiation again. See the test
+        // `offers_older_than_a_known_lease_or_offer_are_ignored`.
         let is_outdated =
             |row: &Row| row.start() > start || (row.start() == start && row.is_accepted());
         if self.batch().get(group).is_some_and(is_outdated) {
@@ -321,7 +378,8 @@ impl Replica {
             out.push(Output::CatchUp(group, start));
             OfferState::CatchingUp
         } else {
-            // During an election there is no answer. The driver repeats the offer.
+            // The node declines by naming the group's leader. While the group is electing one, it
+            // does not answer at all, and the driver repeats the offer later.
             if let Some(leader) = leader {
                 let decision = GrantDecision::Redirect(leader);
                 self.send_answer(physical, group, start, decision, out);
@@ -331,7 +389,9 @@ impl Replica {
         self.offers.insert(group, PendingOffer { offer, state });
     }
 
-    /// Accepts a lease, once the previous lease of the group has expired on every clock.
+    /// Accepts the offered lease with this `start`, now that the group's data is up to date. If the
+    /// group's previous lease has not expired on every clock yet, this outputs an [`Output::Wait`]
+    /// instead, and is called again when that wait is over.
     fn on_caught_up(
         &mut self,
         physical: ClusterTime,
@@ -340,12 +400,20 @@ impl Replica {
         out: &mut Vec<Output>,
     ) {
         let time = self.right.clock.now(physical);
+        // While the node was catching up, a batch can have replaced or removed the offered lease,
+        // so that there is no offer left to accept. The scenario `late-request-for-stale-lease`
+        // reaches this.
         let Some(pending) = self.offers.get_mut(&group) else {
             return;
         };
+        // Ignore the end of work that was for an earlier offer of the group, or for an offer that
+        // the node has already answered.
         if pending.offer.start != start || pending.state != OfferState::CatchingUp {
             return;
         }
+        // Catching up has taken so long that the offer has expired, and the driver would not
+        // publish the lease any more. See the test
+        // `expired_offer_and_offer_from_a_clock_beyond_the_skew_are_ignored`.
         if time >= pending.offer.expiration {
             self.offers.remove(&group);
             return;
@@ -362,7 +430,7 @@ impl Replica {
             return;
         }
         pending.state = OfferState::Accepted;
-        self.has_agreed = true;
+        self.has_agreed_to_lease = true;
         if pending.offer.force {
             out.push(Output::TakeLeadership(group));
         }
@@ -386,7 +454,8 @@ impl Replica {
         }));
     }
 
-    /// Takes over newer leases: see `Right::apply`.
+    /// Replaces the node's batch by the one in `update`, and returns the differences between the
+    /// two. An update that is not newer than the node's batch is ignored, and gives no differences.
     pub fn apply(&mut self, update: &LeaseUpdate) -> LeaseChanges {
         let Some(changes) = self.right.apply(update) else {
             return LeaseChanges::default();
@@ -405,7 +474,8 @@ impl Replica {
         }
         let mut changes = &changes[..];
         self.offers.retain(|group, PendingOffer { offer, .. }| {
-            // The next change is often near, because both ascend.
+            // The offers and the changes are both sorted by group, so the search continues where
+            // the previous one has ended, and usually finds its change close by.
             let before = near_partition_point(changes, |change| change.group() < Some(*group));
             changes = changes.split_at(before).1;
             let change = changes

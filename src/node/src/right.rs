@@ -1,11 +1,15 @@
-//! [`Right`]: the safety rule of a node.
+//! The safety rule of a node: [`Right`] decides whether the node may serve a group. In the life of
+//! a lease, it covers the time from the arrival of the published lease until its expiration.
 //!
-//! A node may serve a group only while the newest batch that it has applied contains an
-//! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
-//! answer "accepted" alone gives it no right to serve.
+//! A node may serve a group only while the newest batch that it has applied contains an *accepted*
+//! lease with the node's id, and the node's clock shows less than the expiration. Its answer
+//! "accepted" alone gives it no right to serve.
 //!
-//! When a lease has expired and no request runs under it, the node is **done** with it: see
-//! [`Right::finish_expired`].
+//! When a lease has expired and no request runs under it, the node is **done** with it, and
+//! promises never to serve under it again. The driver can then hand the group over without waiting
+//! for the maximum skew. See [`Right::finish_expired`].
+//!
+//! A [`Row`] is one lease as a batch keeps it in memory.
 
 use std::time::Duration;
 
@@ -19,32 +23,42 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 
-/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time (see
-/// `clock.rs`).
+/// Holds a node's newest batch, and decides from it which groups the node may serve. In all
+/// methods, `physical` is the node's estimate of cluster time (see `clock.rs`).
 ///
-/// A [`HybridTimestamp`] is a cluster time too, in whole milliseconds and with a counter. The
-/// node's hybrid clock shows `physical`, or a later timestamp that it has seen before. It rounds
-/// `physical` down, which does not make a lease last longer, because a driver gives an accepted
-/// lease an expiration of whole milliseconds.
+/// Expirations are compared with the node's *hybrid clock*. That clock shows the later of
+/// `physical` and the latest [`HybridTimestamp`] that the node has seen or issued. A timestamp has
+/// whole milliseconds, so `physical` is rounded down. That does not make a lease last longer,
+/// because a driver gives an accepted lease an expiration of whole milliseconds.
 #[derive(Debug)]
 pub struct Right {
     id: NodeId,
     pub(crate) clock: HybridClock,
+    /// The revision at which `batch` was stored.
     revision: u64,
     batch: LeaseBatch,
-    /// The time at which `batch` was written.
+    /// When the driver wrote `batch`. `None` until the node has applied its first one.
     batch_time: Option<HybridTimestamp>,
-    /// Whether the changes in the next update may differ from those since `batch`.
+    /// Whether the next update must be compared with `batch` lease by lease. An update lists its
+    /// changes since the sender's previous batch, and that list is of no use if `batch` is a
+    /// different one.
     must_compare: bool,
-    /// See [`AppliedLeases::held_until`].
+    /// The latest expiration of the node's leases that a later batch has removed or shortened.
+    /// Requests that began under such a lease can run until this time. The node reports it, so
+    /// that a driver whose store has lost the lease does not let a successor start earlier.
     held_until: Option<HybridTimestamp>,
-    /// The expirations of the accepted leases of this node.
+    /// A summary of when the node's accepted leases expire, so that finding the next expiration
+    /// does not read all leases.
     expirations: HolderExpirations,
-    /// The latest of these expirations that [`finish_expired`](Self::finish_expired) has found
-    /// passed.
+    /// The latest expiration of the node's leases that had passed at the last call of
+    /// [`finish_expired`](Self::finish_expired). It is later than `done_until` while a request
+    /// still runs under an expired lease.
     expired_until: Option<HybridTimestamp>,
+    /// The node has promised never to serve again under a lease that expires at or before this
+    /// time.
     done_until: Option<HybridTimestamp>,
-    /// Number of running requests of each group.
+    /// The number of running requests for each group that has any. They keep the node from
+    /// reporting that it is done with the group's lease.
     requests: GroupMap<usize>,
 }
 
@@ -65,12 +79,14 @@ impl Right {
         }
     }
 
-    /// The newest batch that the node has applied.
+    /// The newest batch that the node has applied, which is empty before the first one. It can
+    /// contain leases that the node may not serve, such as expired or unaccepted ones.
     pub fn batch(&self) -> &LeaseBatch {
         &self.batch
     }
 
-    /// Time that the node's hybrid clock shows.
+    /// The time with which the node compares expirations. It is `physical`, the node's estimate of
+    /// cluster time, unless the node has already seen or issued a later timestamp.
     #[inline]
     pub fn time(&self, physical: ClusterTime) -> HybridTimestamp {
         self.clock.peek(physical)
@@ -108,9 +124,9 @@ impl Right {
         time < expiration
     }
 
-    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done
-    /// with that lease until [`end_request`](Self::end_request), or until the driver has removed
-    /// it.
+    /// Begins a request if the node may serve its group, and returns the lease. The node does not
+    /// report that it is done with that lease before [`end_request`](Self::end_request), unless the
+    /// driver has removed the lease meanwhile.
     pub(crate) fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
         *self.requests.get_or_insert_with(group, || 0) += 1;
@@ -119,8 +135,9 @@ impl Right {
         Some(lease)
     }
 
-    /// Ends a request. Returns true if the node has expired leases with which it is not done yet,
-    /// because of requests.
+    /// Ends a request that `begin_request` has begun. Returns true if running requests have so far
+    /// kept the node from reporting that it is done with an expired lease. The caller should then
+    /// try `finish_expired` again.
     pub fn end_request(&mut self, group: GroupId) -> bool {
         match self.requests.get_mut(&group) {
             Some(count @ 2..) => *count -= 1,
@@ -131,7 +148,8 @@ impl Right {
         self.expired_until > self.done_until
     }
 
-    /// When [`finish_expired`](Self::finish_expired) must be called next.
+    /// The next expiration of one of the node's leases, which is when
+    /// [`finish_expired`](Self::finish_expired) must be called again. `None` if all have expired.
     pub(crate) fn next_expiration(&self) -> Option<HybridTimestamp> {
         self.expirations()
             .filter(|expiration| Some(*expiration) > self.expired_until)
@@ -142,13 +160,16 @@ impl Right {
         self.expirations.in_batch(&self.batch)
     }
 
-    /// Makes the node **done** with the leases that have expired, unless a request runs under one
-    /// of them. Returns a new [`done_until`](Self::done_until), which the drivers must get at once.
+    /// Makes the node **done** with the leases that have expired, which is a promise never to serve
+    /// under them again. Does nothing while a request runs under one of them. Returns the new
+    /// [`done_until`](Self::done_until) if it has advanced. The drivers should get it at once,
+    /// because a handover may be waiting for it.
+    ///
     /// Call it at [`next_expiration`](Self::next_expiration), after new leases, and after the end
     /// of a request.
     ///
-    /// `is_stale` says whether a group has a stale lease. The node's batch lacks such a lease, but
-    /// the driver still has it, and would apply Done to it.
+    /// `is_stale` says whether a group has a [stale](crate::stale) lease, which is a stored lease
+    /// that the node refuses to serve and has removed from its own batch.
     pub(crate) fn finish_expired(
         &mut self,
         physical: ClusterTime,
@@ -167,6 +188,10 @@ impl Right {
             .keys()
             .any(|group| match self.batch.get(*group) {
                 Some(row) => row.expiration(common) <= expired,
+                // If the group's lease is stale, the request began before it became so. The node
+                // has removed that lease from its own batch, but the driver still has it, and would
+                // take a Done as permission to replace it while the request runs. See the test
+                // `request_under_a_stale_lease_delays_done`.
                 None => is_stale(*group),
             });
         inject!(DoneWhileServing, let is_in_use = false);
@@ -175,13 +200,14 @@ impl Right {
         }
         self.done_until = Some(expired);
         inject!(DoneNotRemembered, return self.done_until);
-        // These leases must stay expired if the machine's clock steps back.
+        // The node's estimate of cluster time can step back. Moving the hybrid clock to the
+        // expiration keeps these leases expired even then, as the node has promised.
         self.clock.restore(expired);
         self.done_until
     }
 
-    /// The node's promise to the drivers: it will never again act under an expiration up to this
-    /// time.
+    /// The node's promise to the drivers, called Done: it will never again serve under a lease that
+    /// expires at or before this time. `None` until one of its leases has expired.
     pub(crate) fn done_until(&self) -> Option<HybridTimestamp> {
         self.done_until
     }
@@ -190,8 +216,9 @@ impl Right {
         self.requests.is_empty() && self.expirations().max() <= self.done_until
     }
 
-    /// The report about the applied leases that a driver needs before it ends its wait for lost
-    /// leases.
+    /// The part of the node's report that says which batch it has applied, and until when it has
+    /// held leases that this batch lacks. A driver needs both in order to wait for the leases that
+    /// the store may have lost.
     pub(crate) fn applied_leases(&self) -> AppliedLeases {
         let common = self.batch_time.map(|_| self.batch.common_expiration());
         AppliedLeases {
@@ -201,13 +228,15 @@ impl Right {
         }
     }
 
-    /// Whether an update is newer than the applied one. Its time decides: a restored store uses
+    /// Whether an update is newer than the last one that the node has applied. The times of the two
+    /// batches are compared before their revisions, because a restored store uses the same
     /// revisions again.
     pub fn is_newer(&self, update: &LeaseUpdate) -> bool {
         (Some(update.time), update.revision) > (self.batch_time, self.revision)
     }
 
-    /// Whether an update is the one that was applied last.
+    /// Whether an update repeats the batch that the node has applied last, as a driver does after
+    /// the node has reconnected.
     pub(crate) fn is_latest(&self, update: &LeaseUpdate) -> bool {
         (Some(update.time), update.revision) == (self.batch_time, self.revision)
     }
@@ -218,13 +247,19 @@ impl Right {
         self.must_compare = true;
     }
 
-    /// Applies newer leases. Returns the changes since those that the node has applied last: `None`
-    /// if the update is not newer.
+    /// Replaces the node's batch by the one in `update`, and returns the differences between the
+    /// two. Returns `None` and keeps the batch if the update is not newer.
     pub(crate) fn apply(&mut self, update: &LeaseUpdate) -> Option<LeaseChanges> {
         if !self.is_newer(update) {
+            // A late or repeated update is ignored. The next update may list its changes relative
+            // to this ignored one, so that list can't be trusted. See the test
+            // `replica_serves_only_with_a_stored_accepted_lease`.
             self.must_compare = true;
             return None;
         }
+        // If the node has missed a batch, the changes in the update are incomplete, and the two
+        // batches must be compared. See the test
+        // `changes_since_a_missed_revision_are_found_by_comparison`.
         let is_next = update.previous_revision == self.revision && !self.must_compare;
         inject!(MissedRevisionsNotCompared, let is_next = true);
         let changes = if is_next {
@@ -233,9 +268,13 @@ impl Right {
             diff(&self.batch, &update.batch).into()
         };
         let id = self.id;
-        let is_continued =
+        // Usually only the changed leases can have been removed or shortened. But a restored store
+        // can have an earlier common expiration, which shortens leases without listing them as
+        // changed, so the node then looks at all its leases. See the scenario
+        // `hole-guard-deadline`.
+        let are_only_changes_affected =
             is_next && update.batch.common_expiration() >= self.batch.common_expiration();
-        let held_until = if is_continued {
+        let held_until = if are_only_changes_affected {
             self.latest_lost(changes.of_holder(id).old.iter().copied(), update)
         } else {
             let rows = self.batch.rows().iter();
@@ -254,8 +293,10 @@ impl Right {
         Some(changes)
     }
 
-    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a
-    /// new one: an earlier time belongs to the previous holder.
+    /// Collects the expirations of the node's leases from the new batch, and moves the node's
+    /// hybrid clock forward to the latest start of a new lease. Without that move, the node could
+    /// serve under a lease while its clock shows a time before the lease's start, at which the
+    /// previous holder's lease was still valid.
     fn read_own_leases(&mut self, changes: &LeaseChanges) {
         let id = self.id;
         self.expirations = self.batch.expirations_of(id);
@@ -271,8 +312,9 @@ impl Right {
         }
     }
 
-    /// The latest expiration among the `held` leases that an update removes or shortens. Their
-    /// successors must start later.
+    /// The latest expiration among the `held` leases that `update` removes, replaces or shortens.
+    /// Requests that began under such a lease can run until that time, so a successor must not
+    /// start before it.
     fn latest_lost(
         &self,
         held: impl Iterator<Item = HeldLease>,

@@ -1,4 +1,10 @@
-//! `Service`: the program that serves requests under the leases of a node.
+//! What a node knows of its *service*, which is the program that answers requests under the node's
+//! leases, such as a database.
+//!
+//! The service affects the leases in three ways. If it fails its health checks, the node reports
+//! that, and its leases move to other nodes. It can ask for time to get ready before the node
+//! accepts a lease (see [`Readiness`]). And a service in another process gets *timed requests*: the
+//! node tells it until when it may serve, and counts a request as running until then.
 
 use std::collections::BTreeSet;
 
@@ -11,44 +17,54 @@ use leasehold_format::model::time::LocalTime;
 
 use crate::replica::{Input, Output};
 
-/// Number of successive failed checks after which the service counts as down.
+/// The node's service counts as down when it has failed this many health checks in a row.
 const MAX_FAILED_CHECKS: u32 = 2;
 
-/// When a node is ready for a new lease.
+/// When a node accepts an offered lease, or tells the driver that it is ready for a handover. A
+/// service may need time before that, for example to load the group's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Readiness {
-    /// At once.
+    /// The node is ready at once, because its service needs no preparation.
     #[default]
     Immediate,
-    /// When the owner calls [`Node::on_ready`](super::Node::on_ready).
+    /// The node is ready when the program that runs it calls
+    /// [`Node::on_ready`](super::Node::on_ready) for the group.
     Confirmed,
-    /// After a random time, as a simulated replica that catches up.
+    /// The node is ready after a random time, which simulates a replica that has to catch up with
+    /// its group's data.
     Simulated,
 }
 
-/// Settings of the service of a node.
+/// Settings about the service of a node, which is the program that answers requests under the
+/// node's leases.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceConfig {
-    /// Where its clients reach it. Drivers pass it on unchanged.
+    /// The address at which clients reach the service. The node sends it to the drivers, which
+    /// pass it on to clients unchanged.
     pub address: Option<String>,
-    /// Whether it counts as down until a check has succeeded.
+    /// Whether the service has health checks. If so, it counts as down from the node's start until
+    /// the first check has succeeded.
     pub is_checked: bool,
-    /// When it is ready for a new lease.
+    /// Whether the node waits for the service to get ready before it takes a new lease.
     pub readiness: Readiness,
 }
 
-/// What a node knows of its service.
+/// The state of the program that answers requests under the node's leases: whether it is healthy,
+/// for which new leases it is still getting ready, and until when it has been allowed to serve.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
+    /// The number of health checks that have failed since the last success.
     failed_checks: u32,
-    /// The starts of the offered leases that the service is not ready for.
+    /// The offers that the node can't accept until the service is ready, each as the start of the
+    /// offered lease.
     offered: GroupMap<HybridTimestamp>,
-    /// The starts of the leases that the node is to succeed, while the service is not ready for
-    /// them.
-    preceding: GroupMap<HybridTimestamp>,
-    /// The end of each group's request that ends by itself.
+    /// The handovers to this node for which the service is not ready yet, each as the start of the
+    /// present holder's lease.
+    handovers: GroupMap<HybridTimestamp>,
+    /// Until when the service has been told that it may serve each group. The node counts one
+    /// request of the group as running until then (a *timed request*).
     request_ends: GroupMap<LocalTime>,
-    /// The requests that end by themselves, ordered by their end.
+    /// The entries of `request_ends`, ordered by time, so that the next one to end is the first.
     requests: BTreeSet<(LocalTime, GroupId)>,
 }
 
@@ -64,7 +80,8 @@ impl Service {
         self.failed_checks >= MAX_FAILED_CHECKS
     }
 
-    /// Returns whether the check changes [`is_down`](Self::is_down).
+    /// Records the result of a health check. Returns true if this result changes whether the
+    /// service counts as down.
     #[inline]
     pub(crate) fn record_check(&mut self, is_healthy: bool) -> bool {
         let was_down = self.is_down();
@@ -76,8 +93,11 @@ impl Service {
         self.is_down() != was_down
     }
 
-    /// Removes the outputs that wait for the service. Returns their groups, without those of
-    /// repeated outputs.
+    /// Takes out of the replica's `outputs` those that ask for a group's data to be brought up to
+    /// date, and remembers them until [`release`](Self::release).
+    ///
+    /// Returns the groups for which the service must get ready, in ascending order. A group is left
+    /// out if the service is already getting ready for the same lease.
     pub(crate) fn hold_back(&mut self, outputs: &mut Vec<Output>) -> Vec<GroupId> {
         let mut groups = Vec::new();
         let mut add = |known: &mut GroupMap<_>, group, start| {
@@ -90,7 +110,7 @@ impl Service {
                 Output::CatchUp(group, start) => add(&mut self.offered, *group, *start),
                 Output::Prepare(leases) => leases
                     .iter()
-                    .for_each(|lease| add(&mut self.preceding, lease.group, lease.start)),
+                    .for_each(|lease| add(&mut self.handovers, lease.group, lease.start)),
                 _ => return true,
             }
             false
@@ -99,7 +119,8 @@ impl Service {
         groups
     }
 
-    /// The service is ready for these groups. Returns the inputs for the replica.
+    /// Records that the service is ready for these groups. Returns the inputs that let the replica
+    /// continue with their offers and handovers, which [`hold_back`](Self::hold_back) has held up.
     pub(crate) fn release(&mut self, groups: &[GroupId]) -> Vec<Input> {
         let (mut inputs, mut leases) = (Vec::new(), Vec::new());
         for &group in groups {
@@ -109,7 +130,7 @@ impl Service {
                     .map(|start| Input::CaughtUp(group, start)),
             );
             leases.extend(
-                self.preceding
+                self.handovers
                     .remove(&group)
                     .map(|start| LeaseId { group, start }),
             );
@@ -123,8 +144,9 @@ impl Service {
         inputs
     }
 
-    /// Lets the request of a group last at least until `end`. Returns whether the group had one
-    /// already.
+    /// Records that the service has been told that it may serve the group until `end`. The node
+    /// counts this as one running request per group (a *timed request*). Returns true if the group
+    /// already had one, which then lasts until the later of the two ends.
     pub(crate) fn extend_request(&mut self, group: GroupId, end: LocalTime) -> bool {
         let known = self.request_ends.get_or_default(group);
         let had_request = self.requests.remove(&(*known, group));
@@ -137,7 +159,8 @@ impl Service {
         self.requests.first().map(|(end, _)| *end)
     }
 
-    /// Removes a request that has ended, and returns its group.
+    /// Removes one timed request whose time is over, and returns its group. `None` if there is
+    /// none.
     pub(crate) fn take_ended_request(&mut self, now: LocalTime) -> Option<GroupId> {
         self.next_request_end().filter(|end| *end <= now)?;
         let (_, group) = self.requests.pop_first()?;

@@ -1,7 +1,13 @@
-//! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a
-//! successor.
+//! Stale leases: leases that are in the store, but that their holder must not serve.
 //!
-//! This is the node's part of the rule in the driver's `ledger/lost.rs`.
+//! A store that was restored from a backup can bring back a lease, or accept a late renewal of it,
+//! although the lease has long expired and another node has served the group since. A driver begins
+//! a new term whenever that may have happened. So when the term changes, a node keeps only the
+//! leases that it is serving at that moment, because these can't have had a successor. All other
+//! accepted leases in the first batch of the term are *stale*. The node removes them from each
+//! batch before it applies the batch, and asks the driver to replace them.
+//!
+//! This is the node's part of the rules in the driver's `ledger/lost.rs`.
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
@@ -14,16 +20,22 @@ use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
 
-/// The accepted leases that the node was not serving when the term changed.
+/// The leases that the first batch of a term lists as accepted, but that the node was not serving
+/// when it got that batch. The node never serves them, because another node could have had a later
+/// lease of the same group, which the store has lost.
 #[derive(Debug, Default)]
 pub(crate) struct StaleLeases {
-    /// The start of the stale lease of each group.
+    /// The start of each group's stale lease. A later lease of the group has another start, so the
+    /// node can see that it is not stale.
     starts: GroupMap<HybridTimestamp>,
 }
 
 impl StaleLeases {
-    /// Finds the stale leases in the first batch of a term, before the node applies that batch.
-    /// `time` is the node's estimate of cluster time. Without a time, the node serves nothing.
+    /// Finds the accepted leases in the first `batch` of a term that the node is not serving. Call
+    /// it before the node applies that batch.
+    ///
+    /// `time` is the node's estimate of cluster time. If it is `None`, the node serves nothing, so
+    /// all accepted leases are stale.
     pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<ClusterTime>) -> Self {
         inject!(StaleLeaseServed, return Self::default());
         let is_served = |row: &Row| {
@@ -47,7 +59,10 @@ impl StaleLeases {
     }
 
     /// Removes the stale leases from a batch that was written at `time`, and forgets those that the
-    /// batch no longer has. Returns the removed leases that the driver would prolong.
+    /// driver has replaced or removed.
+    ///
+    /// Returns the stale leases that are neither denied nor expired. The node must ask the driver
+    /// to stop prolonging them, or their groups would stay unserved.
     pub(crate) fn remove_from(
         &mut self,
         batch: &mut LeaseBatch,
@@ -103,7 +118,8 @@ mod tests {
         apply(&mut right, 2, &batch);
         right.begin_request(in_use.group, at(4_900).time()).unwrap();
 
-        // The term changes between the two expirations.
+        // The term changes at 5.1 s. The lease with the running request has expired by then, so it
+        // becomes stale, whereas the other one is still served.
         let mut stale = StaleLeases::find(&batch, &right, Some(at(5_100).time()));
         stale.remove_from(&mut batch, at(5_100));
         apply(&mut right, 5_100, &batch);

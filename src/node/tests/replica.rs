@@ -1,4 +1,5 @@
-//! The replica of a group on a node: which offers it accepts, and when it serves.
+//! Tests a node's `Replica` on its own, with one group and without a driver: which offers it
+//! accepts, declines or ignores, and under which stored leases it serves.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -67,7 +68,8 @@ fn step(replica: &mut Replica, time_ms: u64, input: Input) -> Vec<Output> {
     out
 }
 
-/// Sends an offer to the node. `leader` is the group's leader.
+/// Gives the replica an offer when its clock shows `time_ms`, and returns its outputs. `leader`
+/// names the group's raft leader, and the replica's own name is `node1`.
 fn send_offer(
     replica: &mut Replica,
     time_ms: u64,

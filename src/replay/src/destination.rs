@@ -1,4 +1,8 @@
-//! [`Destination`]: a node that `replay` sends chunks to.
+//! Sends chunks of requests to one node over HTTP, for a `Transfer`.
+//!
+//! A node counts the requests that it gets, so a chunk must not arrive twice. After a failure,
+//! [`Destination`] therefore decides whether the chunk certainly did not arrive and can be sent
+//! again, or whether its fate is unknown.
 
 use std::time::Duration;
 
@@ -15,7 +19,8 @@ use tokio::time::timeout;
 
 use crate::error::{ReplayError, Warning};
 
-/// Time after which a chunk has no reply.
+/// How long to wait for the reply to a chunk. After this time, it is unknown whether the node has
+/// counted the chunk.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node, and the totals of the chunks that were sent to it.
@@ -26,15 +31,16 @@ pub struct Destination {
     pub(crate) url: Option<ServerUrl>,
     /// The encoding of the next chunk.
     pub encoding: PacketEncoding,
-    /// Rows that the node has counted.
+    /// The number of requests (rows of chunks) that the node has confirmed as counted.
     pub counted: u64,
-    /// The chunks that have reached the node, or may have.
+    /// The total sizes of the chunks that have reached the node, or may have reached it.
     pub sent: PacketStats,
-    /// The strongest method among these chunks.
+    /// The strongest compression that any chunk in `sent` has used.
     pub compression: Compression,
     /// The compression of the chunk that is being sent.
     in_flight_compression: Compression,
-    /// The sizes of that chunk.
+    /// The sizes of the chunk that is being sent. They are added to `sent` unless the chunk
+    /// certainly fails.
     in_flight_stats: PacketStats,
     /// Whether the latest chunk has failed. Only the first failure of a series is reported.
     is_failing: bool,
@@ -55,8 +61,8 @@ impl Destination {
         }
     }
 
-    /// Sends a chunk. Its result must be passed to [`on_result`](Self::on_result) before the next
-    /// one.
+    /// Sends a chunk. Pass the result to [`on_result`](Self::on_result) before you send the next
+    /// chunk to this node.
     pub(crate) fn send(
         &mut self,
         http: HttpClient,
@@ -97,7 +103,9 @@ impl Destination {
         let name = &self.name;
         let delivery = match result {
             Ok(reply) => Delivery::Replied(reply),
-            // 415: the node has restarted with other versions, which the next routes have.
+            // The node has certainly not counted the chunk, so its rows can be sent again. Status
+            // 415 means that the node has restarted with other versions of the exchange, which we
+            // learn when we next fetch the routes.
             Err(
                 error @ (HttpError::NoConnection(_)
                 | HttpError::Refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, _)),
@@ -107,6 +115,8 @@ impl Destination {
                 }
                 return (Delivery::Failed, None);
             }
+            // The node may have counted the chunk although we have no reply. Sending it again could
+            // count its requests twice.
             Err(error) if error.is_temporary() => {
                 warn(Warning::NoReply(name.clone(), error));
                 Delivery::Unknown

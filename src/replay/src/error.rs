@@ -1,4 +1,5 @@
-//! What ends a transfer early, and the failures that it continues after.
+//! The errors that end `leasehold replay` early, and the [`Warning`]s after which it continues. A
+//! *row* here is one client request: a line of the input, and later a row of a chunk.
 
 use std::error::Error;
 use std::io;

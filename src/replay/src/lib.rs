@@ -1,10 +1,12 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
 //! instead.
 //!
-//! Sends the client requests of a CSV file to their leaseholders, for `leasehold replay`.
+//! Sends the client requests of a CSV file to their leaseholders, for `leasehold replay`. In this
+//! crate, a *row* is one such request.
 //!
-//! Begin at [`Transfer`], the loop that does the I/O of a `PartitionWriter`. `parser.rs` reads the
-//! rows, [`Routes`] says where they go, and a [`Destination`] sends them to one node.
+//! Begin at [`Transfer`], the main loop. It does the I/O for the `PartitionWriter` of the crate
+//! `exchange`, which collects the rows into a chunk for each node. `parser.rs` reads the rows,
+//! [`Routes`] says where they go, and a [`Destination`] sends them to one node.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -1,4 +1,6 @@
-//! [`RowParser`]: reads `table,key,cost` from CSV that arrives in pieces.
+//! Parses the input of `leasehold replay`: a CSV in which each row is one client request, with the
+//! columns `table,key,cost`. The input arrives in pieces that can end anywhere, so [`RowParser`]
+//! keeps an unfinished row until the next piece.
 
 use csv_core::ReadRecordResult;
 use leasehold_exchange::partition_writer::{MAX_KEY_BYTES, RowError};
@@ -11,7 +13,7 @@ const HEADER: [&str; 3] = ["table", "key", "cost"];
 /// Bounds the memory for a file without line breaks, or with a quote that is not closed.
 const MAX_ROW_BYTES: usize = 2 * MAX_KEY_BYTES;
 
-/// Characters of a field that an error shows.
+/// An error shows at most this many characters of an invalid field.
 const MAX_SHOWN_CHARS: usize = 40;
 
 pub(crate) struct RowParser {
@@ -48,7 +50,8 @@ impl RowParser {
     ) -> Result<(), InputError> {
         let is_end = input.is_empty();
         loop {
-            // Skipping empty lines here gives the line on which the row begins.
+            // The CSV reader would skip empty lines too, but then an error could not name the line
+            // on which its row really begins.
             while let (None, [byte @ (b'\n' | b'\r'), rest @ ..]) = (self.line, input) {
                 self.csv
                     .set_line(self.csv.line() + u64::from(*byte == b'\n'));
@@ -129,8 +132,8 @@ fn parse_table(text: &str) -> Option<ObjectId> {
         .ok()
 }
 
-/// Whether a key has a line that begins like a row. Two stray quotes make one key of all the rows
-/// between them.
+/// Whether a key contains a line that looks like another row of the CSV. That happens if two stray
+/// quotes enclose several rows, which would then be lost silently.
 fn spans_rows(key: &str) -> bool {
     let mut further_lines = key.split(['\n', '\r']).skip(1);
     further_lines.any(|line| {
@@ -143,8 +146,8 @@ fn spans_rows(key: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The rows, and then the error if there is one. They must not depend on the size of the
-    /// pieces.
+    /// Returns the parsed rows as texts, followed by the error if there is one. Also asserts that
+    /// the result is the same however the input is cut into pieces.
     fn parse(text: &[u8]) -> Vec<String> {
         let [whole, others @ ..] = [usize::MAX, 4, 5, 7].map(|size| {
             let mut parser = RowParser::new();

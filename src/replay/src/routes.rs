@@ -1,4 +1,6 @@
-//! [`Routes`]: what a driver knows about nodes and leaseholders.
+//! The [`Routes`] tell a transfer which node holds each partition, and how to reach that node. The
+//! caller of this crate fetches them from a driver, and the transfer asks for new ones regularly,
+//! because leases move.
 
 use std::error::Error;
 use std::sync::Arc;

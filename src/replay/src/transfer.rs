@@ -1,4 +1,9 @@
-//! [`Transfer`]: the loop that reads rows, routes them and sends them.
+//! The main loop of `leasehold replay`. A [`Transfer`] reads client requests (*rows*) from a file,
+//! sends them in chunks to their leaseholders, and keeps its routes up to date.
+//!
+//! The `PartitionWriter`, a state machine without I/O, decides which rows go to which node and
+//! when. In the end each row is *counted* by a node, *refused* because no node served its partition
+//! in time, or *unknown* because the reply to its chunk was lost.
 
 #![allow(
     clippy::disallowed_methods,
@@ -51,7 +56,8 @@ pub struct Options {
     pub host: String,
     /// The client for the nodes.
     pub http: HttpClient,
-    /// The certificates of that client. With them, the URLs of the nodes have `https://`.
+    /// The TLS settings of `http`. If they have certificates, the nodes are reached with
+    /// `https://`.
     pub tls: Tls,
     /// Keeps the routes up to date.
     pub fetch_routes: FetchRoutes,
@@ -76,11 +82,12 @@ pub enum Event {
     Warning(Warning),
 }
 
-/// Does the I/O of a [`PartitionWriter`].
+/// One run of `leasehold replay`. It reads the file, sends the chunks that a [`PartitionWriter`]
+/// builds from it, and passes the replies and new routes back to that writer.
 pub struct Transfer {
     options: Options,
     writer: PartitionWriter,
-    /// In the order of the writer's numbers.
+    /// All known nodes. The writer refers to a node by its index in this list.
     nodes: Vec<Destination>,
     started: Instant,
     /// Why the rest of the file is not read.
@@ -104,9 +111,12 @@ impl Transfer {
         Ok(transfer)
     }
 
-    /// Runs until each row that was read is counted, refused or unknown. Returns why the file was
-    /// not read to its end, if it was not. After a message on `stop`, or when its sender is
-    /// dropped, no more rows are read, and none waits for a leaseholder.
+    /// Sends the requests of `file`. Runs until each request that was read has been counted by a
+    /// node, has been refused, or has an unknown fate. If the file was not read to its end, returns
+    /// the reason.
+    ///
+    /// After a message on `stop`, or when its sender is dropped, no more requests are read, and
+    /// none waits for a leaseholder.
     ///
     /// # Errors
     /// If one of its tasks has panicked. The counts are then incomplete.
@@ -119,7 +129,7 @@ impl Transfer {
         Box::pin(self.send_all(file, stop, on_event))
     }
 
-    /// The numbers of rows so far.
+    /// How many requests have been counted, refused and so on until now.
     pub fn counts(&self) -> RowCounts {
         self.writer.counts()
     }
@@ -134,7 +144,7 @@ impl Transfer {
         &self.nodes
     }
 
-    /// The chunks that have reached any node, or may have.
+    /// The total sizes of the chunks that have reached a node, or may have reached it.
     pub fn sent(&self) -> PacketStats {
         let mut sum = PacketStats::default();
         for node in &self.nodes {
@@ -188,7 +198,8 @@ impl Transfer {
                         parser.parse(&piece, |table, key, cost| self.writer.push(now, table, key, cost))
                     });
                     self.error = parsed.err().map(ReplayError::Input);
-                    // Lets the requests make progress, although more of the file is ready.
+                    // The next piece of the file is usually ready at once. Yielding lets the tasks
+                    // that send chunks run in between.
                     tokio::task::yield_now().await;
                 }
                 Some(sent) = sending.join_next() => {
@@ -224,13 +235,15 @@ impl Transfer {
         }
     }
 
-    /// Reads no more rows, and lets none wait.
+    /// Begins to end the transfer: no more of the file is read, and requests without a leaseholder
+    /// stop waiting for one. Only the first error is kept.
     fn stop(&mut self, error: ReplayError) {
         self.error.get_or_insert(error);
         self.writer.stop_waiting();
     }
 
-    /// Fails if a connected node has no version in common with the options.
+    /// Updates the addresses and encodings of the nodes, and gives the leaseholders to the writer.
+    /// Fails if a connected node supports none of the exchange versions in the options.
     fn set_routes(&mut self, routes: Routes) -> Result<(), ReplayError> {
         for peer in routes.peers {
             let version = match negotiate("client", self.options.versions, peer.versions) {
@@ -251,7 +264,8 @@ impl Transfer {
             let address = peer.address.and_then(|address| address.parse().ok());
             let url = address.map(|address| ServerUrl::new(address, &self.options.tls));
             match self.nodes.iter_mut().find(|node| node.name == peer.name) {
-                // A driver forgets the address of a disconnected node, which may still serve.
+                // We keep the old address if there is no new one. A driver forgets the address of a
+                // disconnected node, but that node may still serve.
                 Some(node) => {
                     node.url = url.or(node.url.take());
                     node.encoding = encoding;

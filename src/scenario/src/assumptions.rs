@@ -6,8 +6,9 @@
 use crate::operation::{Action, Operation};
 use crate::process::{ProcessNames, ProcessSelector};
 
-/// Whether `freeze` stops a machine whose wall clock `other` changes. If that hides the freeze, no
-/// clock of the machine shows that leases have expired.
+/// Whether `freeze` freezes a machine whose wall clock the operation `other` may change. Only the
+/// wall clock reveals a freeze, so if it is wrong too, the machine may not notice that its leases
+/// have expired.
 pub fn may_hide_freeze(freeze: &Operation, other: &Operation, names: &ProcessNames) -> bool {
     use Action::{DriftClock, FreezeDriver, FreezeNode, StepClock, WrongClock};
 
@@ -23,7 +24,9 @@ pub fn may_hide_freeze(freeze: &Operation, other: &Operation, names: &ProcessNam
     }
 }
 
-/// Whether `lag` can put a driver's clock behind the stored times, and `loss` can lose these times.
+/// Whether the operation `lag` can put the drivers' clocks behind, while the operation `loss` can
+/// make the store lose writes. A driver notices that its clock is behind by comparing it with the
+/// stored times, so the two together can go unnoticed.
 pub fn may_lose_cluster_time(lag: &Operation, loss: &Operation) -> bool {
     use Action::*;
 
@@ -52,7 +55,8 @@ pub fn may_lose_timings<'a>(operations: impl IntoIterator<Item = &'a Operation>)
     are_timings_changed && is_record_lost
 }
 
-/// Whether a driver may start again, and then knows only the timings in the store.
+/// Whether the operation may restart a driver. A restarted driver knows only the timings in the
+/// store, so it can't repair them if the store has lost a change.
 pub(crate) fn may_restart_driver(operation: &Operation) -> bool {
     use Action::*;
 

@@ -1,4 +1,5 @@
-//! The cluster record and the options of processes that follow from a scenario.
+//! Converts a [`Scenario`] into what the simulator needs to start a cluster: the cluster record,
+//! and the configuration of each driver and node.
 
 use std::num::NonZeroU64;
 
@@ -38,7 +39,8 @@ impl Scenario {
         } = *settings;
     }
 
-    /// The catalog with which a simulation begins.
+    /// The cluster record with which a simulation begins, as a `Catalog`. It is that of the initial
+    /// state or of a new cluster, with the settings of this scenario.
     #[doc(hidden)]
     pub fn catalog(&self) -> Catalog {
         let initial = self.initial_state.as_ref().map(|state| &state.catalog);
@@ -73,7 +75,8 @@ impl Scenario {
         }
     }
 
-    /// The options of the driver with this index and release.
+    /// The configuration of the driver with this index. `exchange_version` is the newest version of
+    /// the exchange that its simulated release supports.
     #[doc(hidden)]
     pub fn driver_config(&self, index: usize, exchange_version: Version) -> DriverConfig {
         DriverConfig {
@@ -88,7 +91,9 @@ impl Scenario {
         }
     }
 
-    /// The settings of the node with this index and release, if it has connections to the drivers.
+    /// The configuration of the node with this index, for models in which nodes connect to the
+    /// drivers. `exchange_version` is the newest version of the exchange that its simulated release
+    /// supports.
     #[doc(hidden)]
     pub fn node_config(&self, index: usize, exchange_version: Version) -> NodeConfig {
         NodeConfig {

@@ -1,4 +1,9 @@
-//! [`Definition`]: what `leasehold run` stores of a scenario, so that a later run can continue it.
+//! The [`Definition`] that `leasehold run` stores of its scenario, so that a later run can continue
+//! it.
+//!
+//! The cluster record already has the settings of the cluster. The definition adds the operations
+//! and the *simulated world*: the network, the clocks and the clients. `start.rs` builds it, and
+//! reads the stored one.
 
 use std::path::PathBuf;
 
@@ -10,15 +15,16 @@ use serde_json::{Map, Value};
 
 use crate::{OriginalCluster, Scenario, keys};
 
-/// The settings that have a time in their scenario. A run without a scenario does not keep them.
+/// The settings whose times count from the start of a scenario. A run without a scenario does not
+/// store them.
 const SCHEDULE: [&str; 3] = ["operation", "duration", "heal"];
 
-/// The parts of a scenario that the cluster record does not have. A run without a scenario has a
-/// definition too, with its clients and the rest of its simulated world.
+/// The parts of a scenario that the cluster record does not have. A run without a scenario stores a
+/// definition too, which then has only the settings of the simulated network, clocks and clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Definition {
-    /// Cluster time at the start of the scenario. The scenario counts only while the cluster
-    /// record has the same time in `operations_from`. It is zero without a scenario.
+    /// The cluster time at the start of the scenario, or zero without a scenario. A stored
+    /// definition is ignored unless the cluster record has the same time in `operations_from`.
     #[serde(with = "as_micros")]
     pub started_at: ClusterTime,
     /// Where the scenario came from. `None` if the run has no scenario.
@@ -67,8 +73,9 @@ impl Definition {
         })
     }
 
-    /// Replaces the [`settings`](Self::settings) by those of a scenario, without those that
-    /// `origins` only assumes.
+    /// Replaces the [`settings`](Self::settings) by the values of a scenario. It leaves out the
+    /// settings that, according to `origins`, were neither given nor stored, and so only have their
+    /// defaults.
     pub(crate) fn set_values(&mut self, scenario: &Scenario, origins: &Settings) {
         let fields = serde_json::json!(scenario);
         self.settings = Self::keys()
@@ -78,7 +85,8 @@ impl Definition {
             .collect();
     }
 
-    /// Notes for the user on the settings that an earlier definition had with another value.
+    /// Messages that tell the user which settings have changed since the `earlier` definition, or
+    /// have gone back to their defaults.
     pub(crate) fn describe_changes(&self, earlier: &Self) -> Vec<String> {
         let mut notes = Vec::new();
         let mut dropped = Vec::new();
@@ -104,7 +112,8 @@ impl Definition {
         notes
     }
 
-    /// The stored settings as a layer.
+    /// The stored values as [`Settings`], on top of which the caller can add those of files and
+    /// flags.
     pub(crate) fn to_layer(&self) -> Settings {
         let mut layer = Settings::default();
         for (name, value) in &self.settings {

@@ -1,4 +1,6 @@
-//! Whether the cluster of a scenario has what an operation acts on.
+//! Refuses operations that would have no effect in the cluster of a scenario, such as a `hotspot`
+//! without clients, or a fault that is not simulated for the model. A user gets an error that says
+//! what is missing, and a swarm leaves the operation out.
 
 use leasehold_format::model::time::DurationExt;
 
@@ -7,11 +9,13 @@ use crate::{Action, Operation, ProcessNames, ProcessSelector, Scenario, Scenario
 const OWN_MODEL: &str = "--model leasehold: it is not simulated for Ignite";
 
 impl Scenario {
-    /// This scenario with the timings and the detection time that `scale-timings` sets.
+    /// A copy of this scenario after a `scale-timings`: its timings and its detection time are
+    /// `percent` of those at the start.
     #[doc(hidden)]
     pub fn scaled(&self, percent: u32) -> Self {
         let mut scaled = self.clone();
-        // In a continued run, an earlier operation may have scaled the timings already.
+        // The percentage refers to the timings at the start of the scenario. In a continued run,
+        // the stored timings may have been scaled already.
         if let Some(original) = &self.original
             && self.has_any(&[Action::ScaleTimings])
         {
@@ -38,8 +42,8 @@ impl Scenario {
         self.scaled(percent).cluster_settings().validate(0).is_ok()
     }
 
-    /// Checks that a valid operation can have its effect. It may still find its process down when
-    /// it runs.
+    /// Checks that this cluster has what a valid operation acts on. The operation can still do
+    /// nothing when it runs, because its process may be down then.
     #[doc(hidden)]
     pub fn check_effect(
         &self,

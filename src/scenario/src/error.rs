@@ -1,4 +1,5 @@
-//! [`ScenarioError`] and [`FileError`].
+//! The errors that parsing and validating a scenario return. Their messages are shown to the user
+//! as they are.
 
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::start::StartError;
@@ -8,7 +9,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ScenarioError {
-    /// Its file can't be parsed.
+    /// The scenario file can't be parsed.
     #[error(transparent)]
     File(#[from] FileError),
     /// A setting has the wrong type or range, or does not fit the other settings.

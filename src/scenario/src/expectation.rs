@@ -1,4 +1,6 @@
-//! [`Expectation`]: limits for a value that a simulation measures.
+//! The `[[expect]]` tables of a scenario file. Each [`Expectation`] sets limits for a value that a
+//! simulation measures, such as the unserved time of a partition. This file only parses the limits,
+//! and the crate `sim` checks them.
 
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::setting::parse_bytes;
@@ -44,10 +46,11 @@ pub enum Limit {
 }
 
 impl Expectation {
-    /// The limits: one or two.
+    /// The lower limit, the upper limit or both, converted to the unit of the measure.
     ///
     /// # Errors
-    /// If the expectation is invalid.
+    /// If there is no limit, a limit has the wrong unit, the lower one is above the upper one, or
+    /// the percentile is out of range.
     pub fn limits(&self) -> Result<Vec<Limit>, ScenarioError> {
         if let Some(percentile) = self
             .percentile
@@ -71,7 +74,8 @@ impl Expectation {
                 "`at_least` is more than `at_most`".to_owned(),
             )),
             (min, max) => Ok(min
-                // A renewal that is too late counts as a margin of 0.
+                // A renewal that is too late is measured as a margin of 0. So the lower limit of a
+                // margin is at least 1 µs, or `at_least = 0` would accept late renewals.
                 .map(|min| min.max((self.measure == Measure::Margin).into()))
                 .map(Limit::AtLeast)
                 .into_iter()
@@ -101,7 +105,7 @@ impl Expectation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Measure {
-    /// Each time in which no node served a partition.
+    /// The length of each interruption in which no node served a partition.
     Unserved,
     /// The margin of each renewal.
     Margin,

@@ -1,4 +1,6 @@
-//! [`SettingsFile`]: the TOML form of settings and scenarios.
+//! Reads and writes the TOML files of settings and scenarios. The parser walks the TOML itself
+//! instead of leaving that to serde, because a setting may be at the top level or in its section,
+//! and because each error should name its line.
 
 use std::ops::Range;
 
@@ -20,9 +22,10 @@ use crate::{
 pub struct SettingsFile {
     /// The settings of the scenario.
     pub settings: Settings,
-    /// The key of each, and its line.
+    /// Each setting that the file has, with its line number.
     pub lines: Vec<(&'static Key, usize)>,
-    /// The other keys that the caller allows.
+    /// The keys of the file that are no settings of a scenario, but that the caller has allowed in
+    /// `other_names`.
     pub others: Vec<OtherKey>,
 }
 
@@ -62,7 +65,7 @@ struct Parser<'a> {
     text: &'a str,
     origin: Origin,
     other_names: &'a [&'a str],
-    /// The keys that were read.
+    /// The names of the settings so far, to find one that is set twice.
     names: Vec<&'a str>,
     file: SettingsFile,
 }
@@ -82,7 +85,8 @@ impl<'a> Parser<'a> {
                 .iter()
                 .find(|other| section.is_empty() && **other == name);
             match (item.get_ref().as_table().filter(|_| is_section), key, other) {
-                // An empty section also makes the scenario a swarm.
+                // An empty `[swarm]` must also turn the swarm on. It has no key that would do so,
+                // so we set one to its default.
                 (Some(table), ..) if name == "swarm" && table.is_empty() => {
                     if let Some(key) = key_named("swarm-settings") {
                         self.set(key, true.into(), item)?;
@@ -180,8 +184,9 @@ impl<'a> Parser<'a> {
             .map_err(|error| self.toml_error(&error, item.span()))
     }
 
-    /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is
-    /// not given.
+    /// Refuses the TOML values that a JSON [`Value`] can't hold: dates, and numbers that are not
+    /// finite. For example, `nan` would become null, and the setting would silently count as not
+    /// given.
     fn check_types(&self, item: &Item<'_>) -> Result<(), FileError> {
         let reason = match item.get_ref() {
             DeValue::Array(items) => {

@@ -1,4 +1,7 @@
-//! [`Generator`]: random values for the schedules of a swarm.
+//! The random numbers from which a swarm draws the settings and faults of a seed.
+//!
+//! A seed should keep its faults when the swarm learns to draw something new. So each topic has its
+//! own [`Generator`], which is seeded from the seed and a [`Stream`].
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -74,13 +77,12 @@ impl Generator {
         self.rng.random_range(0..count) == 0
     }
 
-    /// Draws an element of an array.
     pub(crate) fn choose<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
         const { assert!(N > 0) };
         choices[self.rng.random_range(0..N)]
     }
 
-    /// Draws an element of a list that may be empty.
+    /// Draws an element of a list. `None` if the list is empty.
     pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
         let index = self.rng.random_range(0..choices.len().max(1));
         choices.get(index).copied()

@@ -1,4 +1,9 @@
-//! [`Incident`]: faults that belong together. Independent draws would almost never combine them.
+//! Incidents: short scripts of faults that belong together, such as a network split that is
+//! followed by a restore of the store. Independent random faults would almost never meet in the
+//! right order and at the right times, so `swarm.rs` adds incidents to its schedules.
+//!
+//! Most methods of [`Incident`] are one such script, with random details. Their times are mostly
+//! percentages of the lease interval: `self.time(30..=90)` draws 30 % to 90 % of it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,11 +17,13 @@ use crate::process::{ACTIVE, STANDBY};
 use crate::tolerance::Tolerances;
 use crate::{Operation, Parameter, Scenario, Trigger};
 
-/// The operations of one incident. Their times count from its begin.
+/// Builds the operations of one incident. Their times count from the start of the incident, until
+/// [`draw`](Self::draw) moves them to their place in the schedule.
 pub(crate) struct Incident<'a> {
     generator: &'a mut Generator,
     scenario: &'a Scenario,
-    /// The nodes. The incident is about the first.
+    /// The names of all nodes, rotated at random. An incident that needs one node usually takes
+    /// the first.
     nodes: Vec<String>,
     operations: Vec<Operation>,
 }
@@ -24,8 +31,10 @@ pub(crate) struct Incident<'a> {
 const BEGIN: Duration = Duration::ZERO;
 
 impl<'a> Incident<'a> {
-    /// Draws an incident that begins at a time, or at the next batch. The cluster may lack what
-    /// some operations need.
+    /// Runs the script `kind`, and returns its operations. The incident begins at the time `at`,
+    /// or, in most cases, just after the first batch that is written from then on.
+    ///
+    /// The caller must remove the operations that don't apply to this cluster.
     pub(crate) fn draw(
         generator: &'a mut Generator,
         scenario: &'a Scenario,
@@ -70,7 +79,7 @@ impl<'a> Incident<'a> {
         incident.operations
     }
 
-    /// An incident of any kind.
+    /// Draws one of the general incidents, which are combined with the other faults of a seed.
     pub(crate) fn any(&mut self) {
         match self.generator.rng.random_range(0..20) {
             0..5 => self.split(),
@@ -94,7 +103,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// An incident that leads to a state which other faults rarely do.
+    /// Draws an incident that leads to a state which random faults rarely reach, such as a reused
+    /// revision.
     pub(crate) fn rare(&mut self) {
         match self.generator.rng.random_range(0..4) {
             0 => self.missed_batches(),
@@ -104,7 +114,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Nothing reaches a node, while several batches change its leases.
+    /// The packets from the drivers to a node are held back, while several batches change that
+    /// node's leases.
     fn missed_batches(&mut self) {
         let node = self.nodes[0].clone();
         let mut at = BEGIN;
@@ -146,8 +157,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Tables of other sizes are created, and others than the oldest are dropped. The cluster
-    /// record gets many ranges of ids.
+    /// Tables of different sizes are created, and tables in the middle of the ids are dropped. The
+    /// cluster record then needs many ranges of ids to describe the tables.
     fn uneven_tables(&mut self) {
         let mut at = BEGIN;
         for _ in 0..4 {
@@ -174,8 +185,8 @@ impl<'a> Incident<'a> {
         self.add(Action::AddNode, added_at, BEGIN).node = node;
     }
 
-    /// Nodes are down for about `replace-after`, or for a minute if that is longer. Meanwhile the
-    /// active driver changes.
+    /// Nodes are down for about `replace-after`, which is here limited to between 20 s and a
+    /// minute. Meanwhile the active driver restarts.
     pub(crate) fn long_downtime(&mut self) {
         let limit = self
             .scenario
@@ -247,14 +258,16 @@ impl<'a> Incident<'a> {
         for node in nodes.iter().skip(1) {
             self.link(Partition, [node, "drivers"], at, cut);
         }
-        // A node tries to connect once in this time.
+        // The links stay open for the interval at which a node tries to reconnect, so each node
+        // gets one attempt.
         let connected_for = timings.scaled(Duration::from_millis(250));
         let again_at = at + cut + connected_for;
         self.link(Partition, ["nodes", "drivers"], again_at, slow_for);
     }
 
-    /// The active driver is cut off from the store for longer than any budget, but still reaches
-    /// the nodes. Its successor is frozen meanwhile, so their clocks differ.
+    /// The active driver is cut off from the store for longer than the checker allows any outage to
+    /// last, but it still reaches the nodes. The driver that takes over is frozen meanwhile, so the
+    /// clocks of the two differ.
     pub(crate) fn frozen_successor(&mut self) {
         let cut = self.time(1_200..=1_600);
         let (action, mut ends) =
@@ -266,7 +279,7 @@ impl<'a> Incident<'a> {
         // Two drivers are active by then, so either name can stand for the successor.
         let target = self.one_of(&[ACTIVE, STANDBY]);
         self.add(FreezeDriver, at, length).target = Some(target.to_owned());
-        // The partitions of this node need new leases.
+        // A node restarts, so that new leases must be granted while the two clocks differ.
         let restart_at = at + self.time(0..=300);
         let down = self.time(1..=20);
         self.add(RestartNode, restart_at, down).node = self.nodes.first().cloned();
@@ -280,8 +293,12 @@ impl<'a> Incident<'a> {
         self.add(Action::FailService, BEGIN, length).node = Some(node);
     }
 
-    /// A node without leases gets some from a single holder. It is then cut off, while a gap in the
-    /// store's replies makes the driver wait for all holders, and other leases are to be published.
+    /// All nodes but one are drained. One of them is then resumed, gets leases, and is cut off from
+    /// the drivers.
+    ///
+    /// At the same moment the store stalls for longer than the takeover time. After such an
+    /// acknowledgement gap, the driver must wait for all holders, including the new one. A new
+    /// table gives it leases to publish during that wait.
     pub(crate) fn new_holder(&mut self) {
         let nodes = self.nodes.clone();
         let takeover = self.scenario.timings.takeover;
@@ -353,8 +370,9 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time
-    /// to become even.
+    /// One everyday event, such as the restart of a node or a driver. It replaces the random faults
+    /// of its seed, so the checker applies its smallest budgets, and the driver has time to spread
+    /// the leases evenly again.
     pub(crate) fn routine(&mut self) {
         let action = self.one_of(&[
             RestartNode,
@@ -367,8 +385,8 @@ impl<'a> Incident<'a> {
         self.add(action, BEGIN, down);
     }
 
-    /// Faults at the limit of the [`Tolerances`], one after the other. The timings may first become
-    /// longer.
+    /// A series of faults that are almost as large as the [`Tolerances`] allow, so none of them may
+    /// interrupt a partition. In a third of the cases, the timings are first made longer.
     pub(crate) fn small_faults(&mut self) {
         let mut scenario = self.scenario.clone();
         let mut at = BEGIN;
@@ -425,8 +443,9 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// The leases become longer, and the cluster is brought back with the first timings. A driver
-    /// restarts during the wait.
+    /// The lease interval is raised, and then the cluster is created again as a new generation with
+    /// the original, shorter timings. A driver restarts while the new generation waits for the old,
+    /// longer leases to expire.
     pub(crate) fn new_generation(&mut self) {
         let node = self.nodes[0].clone();
         let lost_at = self.time(100..=400);
@@ -437,7 +456,7 @@ impl<'a> Incident<'a> {
         self.add(Action::RecreateCluster, lost_at, down);
         let restart_at = lost_at + self.time(40..=150);
         self.add(RestartDriver, restart_at, down);
-        // After the wait, the usual budgets apply again.
+        // One more restart, long after that wait, checks that outages are as short as usual again.
         let later = restart_at + self.time(1_200..=1_500);
         let action = self.one_of(&[RestartDriver, RestartNode]);
         self.add(action, later, down);
@@ -473,8 +492,9 @@ impl<'a> Incident<'a> {
         self.add(CreateTables, 2 * down, BEGIN);
     }
 
-    /// Two drivers get commands at once, while one gets no replies. The store loses the record
-    /// before the last ones.
+    /// The active driver and a standby get commands at the same time, while the standby loses half
+    /// of the store's replies. Before the last commands, the store loses changes to the cluster
+    /// record.
     pub(crate) fn racing_commands(&mut self) {
         let cut = self.time(20..=60);
         let down = self.time(1..=2);
@@ -559,11 +579,14 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// The active driver is cut off from the store, and each node from some drivers. When the
-    /// driver is back, the store loses the writes of that time, or its leases.
+    /// The active driver is cut off from the store, and some nodes from some drivers. Just before
+    /// the driver is back, the store is restored to its state before the split, or the keys of the
+    /// leases are deleted.
     fn split(&mut self) {
-        // A renewal that is sent during the split is valid until 150 %. A successor may be able to
-        // finish its wait before.
+        // These numbers are percentages of the lease interval. A renewal that the old driver sends
+        // during the split is valid until 150 %. `waited` is about when a driver that takes over
+        // has finished its wait for lost leases. If that is early enough, most splits last beyond
+        // it.
         let timings = self.scenario.timings;
         let waited = 110
             + 100 * (timings.takeover + 2 * timings.max_skew).millis()
@@ -631,7 +654,8 @@ impl<'a> Incident<'a> {
         self.add(action, BEGIN, down);
     }
 
-    /// The active driver keeps running, but can't do its work for longer than any budget.
+    /// The active driver keeps running, but its link to the nodes or to the store is cut or slow.
+    /// That lasts longer than the checker allows any outage to last, so a standby has to take over.
     fn impaired_driver(&mut self) {
         let length = self.time(700..=1_000);
         let delay = self.time(60..=200);
@@ -665,7 +689,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// A fault costs all leases, and returns while they are granted again. The standby may be down.
+    /// A fault lasts so long that all leases expire, and it happens again while they are being
+    /// granted anew. In most cases the standby is down.
     fn fault_during_recovery(&mut self) {
         let action = self.one_of(&[
             FillStore,
@@ -714,7 +739,8 @@ impl<'a> Incident<'a> {
     /// A wall clock is far beyond the maximum skew: on one machine, or on all machines of a cluster
     /// with one driver. Drivers restart, and read it.
     pub(crate) fn wrong_clock(&mut self) {
-        // Nodes with slow links can't measure a smaller error.
+        // The error must be large, because a node can't detect an error of the clock that is
+        // smaller than its network delay.
         let timings = &self.scenario.timings;
         let min_step = timings.lease_interval + 4 * timings.max_skew;
         let step = SignedDuration::from(self.generator.time(min_step..=Duration::from_secs(3_600)));
@@ -761,7 +787,8 @@ impl<'a> Incident<'a> {
         operation
     }
 
-    /// A time in this range of percentages of the lease interval, in tens of milliseconds.
+    /// Draws a time within a range that is given in percent of the lease interval. The result is a
+    /// multiple of 10 ms.
     fn time(&mut self, percent: RangeInclusive<u64>) -> Duration {
         let tens = |percent: &u64| {
             (self.scenario.timings.lease_interval.millis() * percent).div_ceil(1_000)

@@ -13,22 +13,24 @@ use leasehold_metadata::catalog::Catalog;
 /// The state of an existing cluster. All its nodes are up.
 #[derive(Clone, PartialEq, Debug)]
 pub struct InitialState {
-    /// Tables, members and replicas. The settings are those of the scenario.
+    /// The cluster record, for its tables, members and replicas. Its settings are not used,
+    /// because those of the scenario replace them.
     pub catalog: Arc<Catalog>,
-    /// The leases.
+    /// The newest stored batch of the cluster.
     pub leases: LeaseBatch,
     /// Time of this state on the cluster's clocks.
     pub time: HybridTimestamp,
 }
 
 impl InitialState {
-    /// The leases with the same ages at another time. Those that may be prolonged last until
+    /// Shifts the leases in time, so that at `now` they are as old as they were at
+    /// [`time`](Self::time). The leases that the driver would still renew get the expiration
     /// `renewed_until`.
     pub fn leases_at(&self, now: HybridTimestamp, renewed_until: HybridTimestamp) -> LeaseBatch {
         let shift = |time: HybridTimestamp| {
             let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
-            // An imported time can be too close to a limit of timestamps to be shifted. It is far
-            // from now either way.
+            // An imported time can be so large that the shifted value is no valid timestamp. It
+            // then stays as it is, which does no harm, because it is far from `now` either way.
             HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
         };
         let rows = self.leases.rows().iter().map(|row| {
@@ -51,7 +53,8 @@ impl InitialState {
     }
 }
 
-/// The id under which each holder has got its newest lease.
+/// The node id of each holder, by name. If a node has leases under several ids because it has
+/// restarted, the id of its newest lease counts.
 pub fn holder_ids(leases: &LeaseBatch) -> BTreeMap<&NodeName, NodeId> {
     let mut newest = BTreeMap::new();
     for row in leases.rows() {

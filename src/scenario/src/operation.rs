@@ -1,4 +1,8 @@
-//! Operations of a scenario: what happens, when, and to which processes.
+//! The operations of a scenario. An [`Operation`] says what happens (its [`Action`]), when, and to
+//! which processes. It is a fault, or a change that an operator could make.
+//!
+//! Operations come from the `[[operation]]` tables of a file, from `--do`, or from a [`Swarm`].
+//! This file defines and validates them, and the crate `sim` runs them.
 
 use std::fmt;
 use std::time::Duration;
@@ -47,10 +51,11 @@ pub struct Operation {
         skip_serializing_if = "Option::is_none"
     )]
     pub every: Option<Duration>,
-    /// The operation waits from its time on for this event.
+    /// If this is set, the operation does not run at `at`, but at the first such event from then
+    /// on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<Trigger>,
-    /// Time from that event until the operation.
+    /// The delay between the event `on` and the operation.
     #[serde(
         default,
         with = "optional_text",
@@ -114,7 +119,7 @@ pub struct Operation {
     /// Point at which a driver crashes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<CrashPoint>,
-    /// Newest exchange version of the new release.
+    /// For `upgrade`: the newest version of the exchange that the restarted processes support.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<Version>,
     /// Age of a backup.
@@ -176,7 +181,7 @@ impl Operation {
         self.down.unwrap_or(Duration::from_secs(default))
     }
 
-    /// Drift of a clock. The default is 500.
+    /// The drift of a clock, in parts per million. The default is 500.
     pub fn ppm(&self) -> i64 {
         self.ppm.unwrap_or(500)
     }
@@ -186,7 +191,8 @@ impl Operation {
         self.age.unwrap_or(Duration::from_secs(60))
     }
 
-    /// Prefix of the keys to delete or damage. By default that of all keys of the leases.
+    /// The prefix of the keys to delete or damage. The default is `lease/`, which covers all keys
+    /// of the leases.
     pub fn prefix(&self) -> &str {
         self.prefix.as_deref().unwrap_or("lease/")
     }
@@ -255,7 +261,8 @@ impl Operation {
     fn validate_ranges(&self) -> Result<(), ScenarioError> {
         check_range("count", self.count(), 1..=MAX_COUNT)?;
         check_range("table", self.table.unwrap_or(1), 1..=i32::MAX)?;
-        // The clocks and delays of a scenario may not fit shorter timings.
+        // `scale-timings` can't go below 100 %, because shorter timings might be too tight for the
+        // clock skew and the delays of the scenario.
         let percentages = match self.action {
             Action::ScaleTimings => 100..=10_000,
             _ => 1..=100,
@@ -378,9 +385,9 @@ pub enum Trigger {
     Publish,
     /// A batch with denied leases is acknowledged.
     Denial,
-    /// A successor is ready.
+    /// In a handover, the successor reports that it is ready to take the lease.
     Ready,
-    /// A holder is done.
+    /// In a handover, the holder reports that it has stopped using its expired lease.
     Done,
 }
 

@@ -1,4 +1,6 @@
-//! Parses an [`Operation`] from one line of text, as `--do` has it.
+//! Parses an [`Operation`] from the text of the flag `--do`, such as `restart-node node2 down 30s`.
+//! The words become the same table that a scenario file would have. Most of the code is there to
+//! suggest what the user meant after a mistake.
 
 use std::str::FromStr;
 
@@ -58,8 +60,8 @@ fn parse_action(name: &str) -> Result<Action, String> {
     })
 }
 
-/// The name and the value of each setting. If a value has no name, the error suggests the whole
-/// operation with that name.
+/// Splits the words after the action into pairs of a setting's name and its value. If the user has
+/// left out a name, the error guesses it and suggests the corrected operation.
 fn parse_settings<'a>(
     action: Action,
     words: &[&'a str],
@@ -86,7 +88,8 @@ fn parse_settings<'a>(
         let process = action.parameters().first().filter(|parameter| {
             settings.is_empty() && parameter.is_process() && !is_duration(word)
         });
-        // No setting has a digit in its name.
+        // The word is either a value without a name, or a misspelled name. It is a value if it has
+        // a digit, which no name has, or if no value follows it.
         let is_value = word.contains(|character: char| character.is_ascii_digit())
             || following.first().is_none_or(|next| is_setting(next));
         let name = match process {
@@ -131,7 +134,8 @@ fn is_duration(word: &str) -> bool {
         && humantime::parse_duration(word.trim_start_matches('-')).is_ok()
 }
 
-/// The first free setting of an action that takes values of this kind.
+/// Guesses which setting a value without a name was meant for. That is the first setting of the
+/// action that is not given yet, and that takes this kind of value: a duration, a number or a text.
 fn guess_setting(
     action: Action,
     value: &str,
@@ -159,7 +163,8 @@ fn describe_unknown_setting(action: Action, name: &str) -> String {
     )
 }
 
-/// A value with the type that it has in a scenario file.
+/// Converts a word to the type that the setting has in a scenario file, which is a number or a
+/// string.
 fn parse_value(name: &str, value: &str) -> Result<Value, String> {
     if !Parameter::named(name).is_some_and(Parameter::is_number) {
         return Ok(value.into());

@@ -1,4 +1,6 @@
-//! [`OriginalCluster`]: the cluster at the start of a scenario that a later run continues.
+//! Operations can add nodes and scale the timings, but the later operations of the same scenario
+//! still refer to the cluster as it was at the start. So `leasehold run` stores that state as an
+//! [`OriginalCluster`], for a later run that continues the scenario.
 
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use leasehold_format::model::time::as_millis;
 use leasehold_metadata::catalog::timings::Timings;
 use serde::{Deserialize, Serialize};
 
-/// What the operations of a scenario refer to, as it was before they changed it.
+/// The nodes and timings at the start of a scenario, before any operation has changed them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OriginalCluster {
     /// The nodes, in the order in which operations choose them.

@@ -1,4 +1,5 @@
-//! Names of processes in a scenario.
+//! Resolves the names with which an operation says whom it affects, such as `node2`, `drivers` or
+//! `active`. [`ProcessNames`] turns such a name into a [`ProcessSelector`].
 
 use std::fmt;
 
@@ -67,7 +68,7 @@ impl ProcessSelector {
 /// Names the driver that is active when an operation runs.
 pub const ACTIVE: &str = "active";
 
-/// Names the driver after that one.
+/// Names the driver that follows the active one in the order of the drivers.
 pub const STANDBY: &str = "standby";
 
 /// The names of all processes of a cluster.
@@ -112,8 +113,8 @@ impl ProcessNames {
         }
     }
 
-    /// Index of a node. If no name has the form `node2`, that stands for the second node: scenarios
-    /// then work with any cluster.
+    /// The index of the node with this name. If the cluster has no names of the form `node2`, such
+    /// a name stands for the node at that position, so that a scenario works with any cluster.
     ///
     /// # Errors
     /// If there is no such node.
@@ -128,7 +129,8 @@ impl ProcessNames {
             .ok_or_else(|| UnknownNode::new(name, &self.nodes))
     }
 
-    /// The processes that a setting of a valid operation names; otherwise all.
+    /// Like [`select`](Self::select), but a missing or unknown name selects all processes. This is
+    /// for the settings of operations that have been validated.
     pub fn select_or_all(&self, name: Option<&str>) -> ProcessSelector {
         let named = name.and_then(|name| self.select(name).ok());
         named.unwrap_or_default()
@@ -145,7 +147,9 @@ impl ProcessNames {
             "nodes" => return Ok(ProcessSelector::Nodes),
             "drivers" => return Ok(ProcessSelector::Drivers),
             "store" => Some(Process::Store),
-            // A running cluster replaces these.
+            // Which driver is active is only known when the operation runs, so the simulator
+            // resolves these two names itself. The placeholders here are good enough for
+            // validation.
             ACTIVE => Some(Process::Driver(0)),
             STANDBY => (self.drivers > 1).then_some(Process::Driver(1)),
             _ => index(name, "driver", self.drivers)

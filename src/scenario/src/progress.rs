@@ -1,6 +1,8 @@
-//! [`Progress`]: how far a cluster has come in its scenario.
+//! The [`Progress`] that `leasehold run` stores, so that the next run can continue a scenario where
+//! this one has stopped or was killed.
 //!
-//! A *position* is the cluster time that the scenario has run so far, in all runs together.
+//! A *position* is a point in the scenario: the cluster time for which the scenario has run so far,
+//! in all runs together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,54 +23,58 @@ use crate::{Operation, Scenario};
 /// operation that its progress still lists as upcoming.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// The position that the scenario has reached.
+    /// For how much cluster time the scenario has run so far, in all runs together.
     #[serde(with = "as_micros")]
     pub position: Duration,
     /// The cluster time at that position.
     #[serde(with = "as_micros")]
     pub time: ClusterTime,
-    /// How long the scenario stands still from that time on. A continued run may need this time to
-    /// start.
+    /// For how long after `time` the position does not advance. A continued run uses this pause to
+    /// get an active driver and renewed leases before its first operation.
     #[serde(with = "as_micros")]
     pub pause: Duration,
     /// Whether a driver has ever become active in this scenario.
     pub had_active_driver: bool,
-    /// Whether the run has stopped at that position. A run that was killed may have gone on until
-    /// its next operation.
+    /// Whether the run has stopped in an orderly way, exactly at `position`. A run that was killed
+    /// may have gone on, at most until its next operation.
     pub has_stopped: bool,
     /// Number of operations that have run, with all repetitions.
     pub executed: u64,
-    /// Number of operations that have chosen the next node in turn.
+    /// Operations that name no node take the nodes in turn. This counts them, and so says which
+    /// node is next.
     pub turns: usize,
     /// The next run of each operation. Those with the same position run in the order of this list.
     pub upcoming: Vec<NextRun>,
-    /// The operations that wait for their trigger from a position on.
+    /// The operations that wait for an event (`on`), each with the position at which it begins to
+    /// wait.
     pub waiting: Vec<NextRun>,
     /// The commands of operations that have no answer yet, oldest first.
     pub commands: Vec<SentCommand>,
-    /// The position at which the latest run of an operation is over. `None` if its effect has no
-    /// end, like a step of a clock.
+    /// By the index of an operation, the position at which the effect of its latest run ends.
+    /// `None` if the effect has no end, like a step of a clock.
     #[serde(with = "ends_as_micros")]
     pub ends: BTreeMap<usize, Option<Duration>>,
     /// The nodes that stay down after `crash-node`.
     pub crashed: BTreeSet<NodeName>,
-    /// The nodes that have failed lately, and that get no leases for even shares yet.
+    /// The nodes that have failed recently, so that the drivers don't yet move leases to them for
+    /// balancing.
     pub distrusted: Vec<DistrustedNode>,
     /// The operations that were requested over HTTP, and that may still be going on.
     pub requested: Vec<RequestedOperation>,
 }
 
-/// A node that the drivers don't trust yet.
+/// A node that has failed recently. For some time, the drivers don't move leases to it for
+/// balancing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DistrustedNode {
     /// Its name.
     pub name: NodeName,
-    /// The position from which they trust it.
+    /// The position in the scenario from which the node may get such leases again.
     #[serde(with = "as_micros")]
     pub until: Duration,
 }
 
-/// An operation that is not part of the scenario.
+/// An operation that was requested over HTTP, and so is not part of the scenario.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RequestedOperation {
     /// The operation as text.
@@ -106,7 +112,8 @@ impl Progress {
             time,
             ..Self::default()
         };
-        // Nodes serve their initial leases before the first operation.
+        // If the cluster begins with leases, an operation at time 0 is delayed by a microsecond, so
+        // that the nodes serve these leases first.
         let earliest = if scenario.initial_state.is_some() {
             MICROSECOND
         } else {
@@ -163,8 +170,10 @@ impl Progress {
     }
 
     /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the
-    /// store. Describes the operations that were still going on. They end, because the new run
-    /// starts with new processes, links and clocks.
+    /// store.
+    ///
+    /// Returns the descriptions of the operations that were still going on. They end early, because
+    /// the new run starts with new processes, links and clocks.
     pub(crate) fn continue_at(
         &mut self,
         time: ClusterTime,
@@ -173,8 +182,8 @@ impl Progress {
     ) -> Vec<String> {
         let heal = scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal {
-            // At the position of `heal`, a first run comes before the end of the faults, and a
-            // repetition after it.
+            // No operation runs after `heal`. Exactly at `heal`, the first run of an operation
+            // still happens, but a repetition does not.
             let is_first = |next: &NextRun| {
                 let operation = scenario.operations.get(next.operation);
                 operation.is_some_and(|operation| operation.at.floor_micros() == next.position)
@@ -186,16 +195,17 @@ impl Progress {
             }
         }
         if !self.has_stopped {
-            // The stored time comes from the clock of a driver, which can be ahead. The run has not
-            // passed its next operation, because it would have stored its progress then.
+            // The last run was killed, so we estimate its position from the stored time. That time
+            // comes from a driver's clock, which can be ahead. But the run can't have passed its
+            // next operation or `heal`, because it would have stored its progress there.
             let due = self.upcoming.iter().map(|next| next.position);
             let due = due.chain(heal.filter(|heal| *heal > self.position));
             self.position = due.fold(self.position_at(time), Duration::min);
         }
         self.time = time;
         self.has_stopped = false;
-        // An operation must not find the cluster without an active driver, or the nodes without
-        // their leases.
+        // The new run needs some time until a driver is active and the nodes have their leases. If
+        // an operation is due before that, the scenario pauses for the difference.
         let timings = &scenario.timings;
         let start = timings.takeover + timings.renewal_interval();
         let ready_at = self.position.saturating_add(start);

@@ -187,9 +187,11 @@ impl Scenario {
         }
     }
 
-    /// This simulated world around another cluster.
+    /// Replaces the settings of the cluster, and keeps those of the simulated world, such as the
+    /// network and the operations.
     fn with_config(mut self, config: ClusterConfig) -> Self {
-        // Without `..`, so that the compiler reports a field that is added to the configuration.
+        // The pattern names every field, so that a new field of `ClusterConfig` causes a compile
+        // error here.
         ClusterConfig {
             model: self.model,
             seed: self.seed,
@@ -218,8 +220,9 @@ impl Scenario {
         self.model.rules()
     }
 
-    /// Time without a heartbeat after which a driver takes over. A single voter elects itself at
-    /// once.
+    /// The time without a heartbeat after which a driver takes over. It is zero if the store elects
+    /// the driver, as in Ignite, and there is only one driver, because a single voter elects itself
+    /// at once.
     #[doc(hidden)]
     pub const fn takeover(&self) -> Duration {
         if self.rules().store_elects_driver && self.cluster.drivers == 1 {
@@ -252,7 +255,8 @@ impl Scenario {
         drivers > 1 && self.world_rules().store_majority(drivers, drivers, 1) == StoreMajority::Kept
     }
 
-    /// The voters of an imported cluster, unless its number of drivers was changed.
+    /// The nodes that vote in the metastorage of an imported Ignite cluster. `None` if the import
+    /// has not named them, or if the scenario has another number of drivers than there are voters.
     pub fn known_voters(&self) -> Option<&[NodeName]> {
         let voters = &self.initial_state.as_ref()?.catalog.record().ignite.voters;
         (voters.len() == self.cluster.drivers as usize).then_some(voters)
@@ -296,8 +300,9 @@ impl Scenario {
         ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
     }
 
-    /// The names of the nodes and drivers, followed by the nodes that operations add. In a
-    /// continued run the nodes keep their order, and the removed ones are included.
+    /// The names of all processes that operations can refer to, including the nodes that `add-node`
+    /// will add. In a continued run, the nodes have the same order as at the start of the scenario,
+    /// and those that were removed since are included.
     #[doc(hidden)]
     pub fn all_process_names(&self) -> ProcessNames {
         let present = self.process_names();
@@ -363,7 +368,8 @@ impl Scenario {
         check_ranges(world_keys(), self)?;
         self.network.validate()?;
         self.config().validate_timings(self.surroundings())?;
-        // A program can set fields to values that no settings file could have.
+        // A user of the library can set fields to values that the cluster record can't store. See
+        // the test `setting_that_the_cluster_record_cannot_store_is_refused`.
         self.stored_settings().parse()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
@@ -427,8 +433,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// What the timings must fit in this simulated world. Its clocks don't count, because a
-    /// scenario may break their limit on purpose.
+    /// The properties of the simulated network against which the timings are validated. The
+    /// simulated clocks are left out, because a scenario may exceed the maximum skew on purpose.
     #[doc(hidden)]
     pub fn surroundings(&self) -> Surroundings {
         Surroundings {
@@ -452,7 +458,8 @@ impl Scenario {
                 return invalid(format!("{zone:?}: {NAME_RULES}"));
             }
             for node in nodes {
-                // A stored cluster keeps the names of its nodes if it becomes smaller.
+                // `node_names` can have more names than there are nodes, because a stored cluster
+                // keeps them when it is made smaller. A zone may still list such a node.
                 if !names.nodes().contains(node) && !self.node_names.contains(node) {
                     return invalid(UnknownNode::new(node, names.nodes()).to_string());
                 }
@@ -533,7 +540,8 @@ mod tests {
         let scenario = Scenario::parse(text).unwrap();
         let written = scenario.to_toml().unwrap();
         let mut parsed = Scenario::parse(&written).unwrap();
-        // The written file has all settings, so its swarm would draw none.
+        // The written file lists every setting, so all of them count as fixed when it is parsed.
+        // That difference is expected.
         parsed.swarm.as_mut().unwrap().fixed = scenario.swarm.clone().unwrap().fixed;
         assert_eq!(parsed, scenario, "{written}");
     }

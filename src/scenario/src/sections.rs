@@ -1,4 +1,6 @@
-//! Sections of a scenario file, and the text form of their values.
+//! The sections of a scenario file that describe the simulated world: `[network]`, `[load]` and
+//! `[clocks]`. This file also has helpers for the errors of all sections, which check ranges and
+//! suggest the nearest valid name.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -47,8 +49,9 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
     })
 }
 
-/// The valid name that is most like the given one. A name that begins with the given one is a
-/// better hint than one with few different letters. Words of other tools count as ours.
+/// The valid name that is most like the given one, for a "did you mean" hint. A name that begins
+/// with the given text wins over one that differs in few letters. Words that other tools use, such
+/// as `kill` for `crash`, are translated first.
 pub(crate) fn nearest_name<T: AsRef<str>>(
     given: &str,
     valid: impl Iterator<Item = T>,
@@ -84,7 +87,6 @@ fn nearest_name_hint(message: &str) -> String {
     nearest_name(given, quoted).map_or(String::new(), |valid| format!("\ndid you mean `{valid}`?"))
 }
 
-/// Checks that a setting is within its range.
 pub(crate) fn check_range<T: PartialOrd + Display>(
     name: &str,
     value: T,
@@ -98,7 +100,6 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     Err(ScenarioError::Invalid(reason))
 }
 
-/// Checks that a time is within its range.
 pub(crate) fn check_time(
     name: &str,
     time: Duration,

@@ -48,7 +48,7 @@ pub struct StartOptions {
 
 /// What `leasehold run` will do. Nothing is stored until its `start` is committed.
 pub struct SimulationStart {
-    /// The start of the stored cluster.
+    /// The planned start of the cluster itself, with the cluster record that it will store.
     pub start: Start,
     /// The scenario to simulate, with all its operations.
     pub scenario: Scenario,
@@ -69,13 +69,14 @@ pub struct SimulationStart {
 pub enum PreviousScenario {
     /// The store has no definition, or a damaged one that the user ends.
     Missing,
-    /// The last run has stored a definition, but it had no scenario.
+    /// The last run had no scenario. It has only stored the settings of its simulated network,
+    /// clocks and clients.
     OnlyWorld,
     /// The run continues the stored scenario.
     Continued,
     /// The stored scenario ends, on request or because another one starts.
     Ended {
-        /// Its name or file.
+        /// The name or the file of the scenario that ends.
         name: String,
         /// The position that it has reached.
         position: Duration,
@@ -134,7 +135,8 @@ impl SimulationStart {
         let has_no_scenario = |stored: &&StoredScenario| {
             stored.definition.source.is_none() && options.source.is_none() && !options.ends_scenario
         };
-        // From one run without a scenario to the next, the simulated world stays as it is.
+        // If neither the last run nor this one has a scenario, the stored settings of the simulated
+        // network, clocks and clients still apply.
         let world = stored.as_ref().filter(has_no_scenario);
         let keeps_world = world.is_some();
         let mut settings =
@@ -218,7 +220,8 @@ impl SimulationStart {
         let earlier = definition.clone();
         definition.set_values(&scenario, &start.settings);
         start.notes.extend(definition.describe_changes(&earlier));
-        // The file may have been moved.
+        // The user may have moved the scenario file since the last run, so we store its present
+        // name and path.
         if let (Some(given), Some(source)) = (&options.source, &mut definition.source)
             && given.checksum == source.checksum
             && (given.checksum.is_some() || given.path.is_some())
@@ -267,7 +270,8 @@ fn validate_remaining(scenario: &Scenario, progress: &Progress) -> Result<(), Sc
 struct StoredScenario {
     definition: Definition,
     progress: Progress,
-    /// The operations and the simulated world of the definition, around a default cluster.
+    /// The definition, parsed as a scenario. Its cluster settings are only the defaults, because
+    /// the real ones are in the cluster record.
     scenario: Scenario,
 }
 
@@ -284,7 +288,9 @@ impl StoredScenario {
         };
         let definition: Option<Definition> =
             scenario::read(store, DEFINITION_KEY).map_err(to_start_error)?;
-        // A start that was killed right after it had stored the record has not run any operation.
+        // A start stores the cluster record before the definition. If it was killed in between, the
+        // stored definition is that of an earlier scenario, and is ignored. No operation of the new
+        // scenario has run then.
         let Some(definition) = definition.filter(|stored| stored.started_at == started_at) else {
             return Ok(None);
         };
@@ -292,7 +298,8 @@ impl StoredScenario {
             .map_err(|error| StartError::DamagedScenario(error.to_string()))?;
         let progress: Option<Progress> =
             scenario::read(store, PROGRESS_KEY).map_err(to_start_error)?;
-        // Without a source, the operations of a run are not stored.
+        // The progress may only name operations that the definition has. A run without a scenario
+        // is exempt, because its operations are not stored.
         let fits =
             |progress: &Progress| definition.source.is_none() || progress.belongs_to(&scenario);
         match progress.filter(fits) {
@@ -307,7 +314,8 @@ impl StoredScenario {
         }
     }
 
-    /// Whether the user has given this scenario again, or none.
+    /// Whether the new run continues this stored scenario. It does if the user has given the same
+    /// scenario again or no scenario at all, and has not asked to end it.
     fn is_continued_by(
         &self,
         given: &Settings,
@@ -327,7 +335,8 @@ impl StoredScenario {
         let has_same_operations = Scenario::from_settings(given)?.operations == own;
         let checksum = options.source.as_ref().and_then(|source| source.checksum);
         Ok(match checksum {
-            // The file of `--config` can replace the operations of a scenario.
+            // A scenario was given, and must be unchanged. If `--config` overrides its operations,
+            // these must be the stored ones too.
             Some(_) => {
                 checksum == stored_source.checksum
                     && (given.origin("operation") < Origin::Config || has_same_operations)
@@ -336,8 +345,9 @@ impl StoredScenario {
         })
     }
 
-    /// Whether a scenario that differs from this one is a new version of it, which the user may not
-    /// want to start yet.
+    /// Whether the user has given the file of this stored scenario again before the scenario has
+    /// ended, and without asking to end it. The caller has already found that the contents differ,
+    /// so the file was edited, and the user must choose a version.
     fn is_changed_before_end(&self, options: &StartOptions) -> bool {
         let sources = options.source.as_ref().zip(self.definition.source.as_ref());
         sources.is_some_and(|(given, stored)| given.is_same_file(stored))

@@ -23,8 +23,8 @@ pub fn load_scenario(store: &dyn Metastorage) -> Result<Option<(Scenario, Settin
     scenario_of_entries(&entries)
 }
 
-/// The scenario and the settings in the entries of one revision, with the deltas in ascending
-/// order. `None` if they have no leases.
+/// Builds a scenario and its settings from the store's entries at one revision, in which the deltas
+/// must be in ascending order. `None` if the entries have no leases.
 ///
 /// # Errors
 /// If an entry is damaged or a delta is missing.
@@ -45,7 +45,7 @@ pub fn scenario_of_entries(entries: &[Entry]) -> Result<Option<(Scenario, Settin
     };
     let catalog = Catalog::decode(record.value.clone()).map_err(RecordError::Cluster)?;
     let mut settings = stored::to_layer(catalog.record());
-    // Real drivers don't know their number.
+    // Real drivers don't know how many of them are running, so the stored number means nothing.
     if catalog.record().kind == ClusterKind::Real {
         settings.remove("drivers");
     }

@@ -32,7 +32,8 @@ use crate::{
     Swarm, Trigger,
 };
 
-/// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
+/// The prefixes from which `delete-keys` draws: all keys of the leases, one kind of these keys, or
+/// a single delta. The first is listed twice to make it more likely.
 const DELETED_PREFIXES: [&str; 7] = [
     "lease/",
     "lease/",
@@ -43,7 +44,7 @@ const DELETED_PREFIXES: [&str; 7] = [
     "lease/beat",
 ];
 
-/// What `damage-key` damages.
+/// The prefixes from which `damage-key` draws.
 const DAMAGED_PREFIXES: &[&str] = &[
     "lease/",
     "lease/batch",
@@ -62,15 +63,15 @@ const ADDED_KINDS: &[(Action, Stream)] = &[
     (Action::FailService, Stream::FailService),
 ];
 
-/// The kinds that an incident or a step of their own draws, because random parameters would not
-/// suit them.
+/// Actions that are not drawn like the others, because random parameters would not suit them. Each
+/// comes from an incident or from a function of its own.
 const SPECIAL_KINDS: [Action; 3] = [
     Action::WrongClock,
     Action::ScaleTimings,
     Action::TimedRequests,
 ];
 
-/// Only an incident has these operations, unless each seed must have them.
+/// Actions that occur only as part of an incident, unless the swarm lists them in `always`.
 const INCIDENT_KINDS: [Action; 4] = [
     Action::ZombieNode,
     Action::WrongStore,
@@ -106,15 +107,16 @@ macro_rules! drawn_settings {
                 if TIMING_NAMES.contains(&name) {
                     TIMING_NAMES.into_iter().all(is_free)
                 } else if name == "layout" {
-                    // A given format has its usual layout, as in any other scenario.
+                    // If the scenario fixes the format, the layout is not drawn either. The format
+                    // then gets its default layout, as in a scenario without a swarm.
                     is_free(name) && is_free("format")
                 } else {
                     [$($name),*].contains(&name) && is_free(name)
                 }
             }
 
-            /// Fixed settings are drawn too and then restored, so that they don't change the other
-            /// draws.
+            /// Restores the settings that the scenario has fixed. They are first drawn like all
+            /// others, so that fixing one setting does not shift the random numbers of the rest.
             fn restore_fixed(&self, original: &Scenario, drawn: &mut Scenario) {
                 $(if !self.draws($name) {
                     $(drawn.$section.$field = original.$section.$field;)+
@@ -163,8 +165,8 @@ drawn_settings! {
 }
 
 impl Swarm {
-    /// Connections time out if messages take much longer than the detection of a failure. If only
-    /// one of these two times is drawn, it follows the other.
+    /// Makes the detection time at least as long as the longest network delay, because connections
+    /// would otherwise time out without any fault. Only a setting that the swarm draws is adjusted.
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let do_nodes_watch = scenario.world_rules().nodes_watch_store;
         let network = &mut scenario.network;
@@ -227,7 +229,8 @@ fn draw_all_settings(main: &mut Generator, swarm: &Swarm, scenario: &mut Scenari
     if generator(Stream::Balance).is_one_in(4) {
         scenario.balance.by = BalancePolicy::Off;
     }
-    // Most seeds move leases on a slow store too.
+    // Balancing stops when the store is slower than this limit. Most seeds raise the limit, so that
+    // leases also move while the store is slow.
     if !generator(Stream::BalanceLatency).is_one_in(4) {
         scenario.balance.max_latency = Duration::from_secs(600);
     }
@@ -331,12 +334,14 @@ impl<'a> ScheduleBuilder<'a> {
             && self.scenario.check_effect(operation, names).is_ok()
     }
 
-    /// Adds the allowed operations, but none if they would break an assumption of the protocol.
+    /// Adds those of the operations that are allowed. It adds none at all if, together with the
+    /// schedule so far, they would break an assumption of the safety argument.
     fn add_allowed(&mut self, mut operations: Vec<Operation>) {
         operations.retain(|operation| self.is_allowed(operation, &self.names));
         let others = || self.scenario.operations.iter().chain(&self.operations);
         let loses_time = |loss| others().any(|lag| may_lose_cluster_time(lag, loss));
-        // Drivers that keep running store the timings again, which is worth testing.
+        // The store may lose a change of the timings as long as no driver restarts. A running
+        // driver stores the timings again, which is worth testing.
         let all = || others().chain(&operations);
         let loses_timings = may_lose_timings(all()) && all().any(may_restart_driver);
         if !operations.iter().any(loses_time) && !loses_timings {
@@ -358,7 +363,8 @@ impl<'a> ScheduleBuilder<'a> {
             {
                 continue;
             }
-            // Drawn for all kinds, so that leaving one out does not change the others.
+            // We draw these numbers even for an action that is left out, so that leaving it out
+            // does not change the operations of the other actions.
             let is_drawn = self.main.rng.random_range(0..100) < percent;
             let count = self.main.rng.random_range(1..=swarm.max_per_kind);
             let mut operations: Vec<_> = (0..count)
@@ -443,7 +449,9 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Removes the operations that could lose cluster time while only the store has it.
+    /// Removes the operations that make the store lose writes, if another operation can put the
+    /// drivers' clocks behind. The safety argument excludes this combination, because only the
+    /// stored times reveal such a clock.
     fn remove_losses_of_cluster_time(&mut self) {
         let drawn = self.operations.clone();
         self.operations
@@ -475,8 +483,8 @@ impl<'a> ScheduleBuilder<'a> {
     }
 }
 
-/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion.
-/// The result is rounded up to a microsecond.
+/// Adapts a time that was drawn for the default lease interval. If the scenario has a shorter
+/// interval, the time shrinks in proportion, and is rounded up to a microsecond.
 fn shortened(time: Duration, timings: &Timings) -> Duration {
     let usual = Timings::default().lease_interval;
     let interval = timings.lease_interval.min(usual);
@@ -533,7 +541,8 @@ impl Generator {
         }
     }
 
-    /// A node that joins early enough to hold leases when faults hit it.
+    /// In one of three seeds, returns an `add-node`. It comes early, so that the new node holds
+    /// leases when the faults hit it.
     fn draw_join(&mut self, scenario: &Scenario, swarm: &Swarm) -> Option<Operation> {
         let is_allowed = scenario.rules().hands_over_leases
             && !swarm.single
@@ -555,7 +564,8 @@ impl Generator {
         (self.is_one_in(6) || swarm.always.contains(&Action::TimedRequests)).then_some(requests)
     }
 
-    /// The operations of a seed that has no others. Most seeds get none.
+    /// For some seeds, draws an incident that replaces all other faults of the seed. For the other
+    /// seeds, the result is empty.
     fn draw_lone_incident(&mut self, scenario: &Scenario, swarm: &Swarm) -> Vec<Operation> {
         if swarm.single || !swarm.always.is_empty() {
             return Vec::new();
@@ -582,7 +592,9 @@ impl Generator {
         operations
     }
 
-    /// Makes the timings longer and shorter again, around some of the `others`.
+    /// For some seeds, draws two `scale-timings`: the first makes the timings longer, and the
+    /// second restores them. Each is close in time to one of the `others`, the operations drawn so
+    /// far.
     fn draw_timing_changes(
         &mut self,
         scenario: &Scenario,
@@ -596,8 +608,9 @@ impl Generator {
                     .iter()
                     .any(|operation| actions.contains(&operation.action))
         };
-        // Wrong clocks are drawn so that nodes can detect them with the first timings. A new
-        // generation gets its changes of the timings from an incident.
+        // Two faults rule out further changes. The error of a `wrong-clock` is sized so that nodes
+        // can detect it with the original timings, and the incident with `recreate-cluster` changes
+        // the timings itself.
         let needs_first_timings = has(&[WrongClock, RecreateCluster]);
         let is_drawn = swarm.always.contains(&ScaleTimings)
             || (swarm.draws("lease-interval") && self.is_one_in(4));
@@ -621,7 +634,8 @@ impl Generator {
         times.into_iter().zip(percents).map(change).collect()
     }
 
-    /// Operations of one kind, each shortly before or after one of the `others`.
+    /// For some seeds, draws operations with this action, each shortly before or after one of the
+    /// `others`, the operations drawn so far.
     fn draw_around(
         &mut self,
         scenario: &Scenario,
@@ -661,7 +675,8 @@ impl Generator {
             .network
             .set_store_latency(self.micros(100..=50_000));
         let limit = scenario.timings.acceptance_limit;
-        // The shortest limit covers the wait for the previous lease, an election and the catch-up.
+        // Even the shortest acceptance limit must leave a node enough time to wait for the previous
+        // lease, win the election of its replicas, and catch up.
         let shortest = (2 * skew + Duration::from_secs(4))
             .max(Duration::from_secs(5))
             .max(scenario.timings.lease_interval);
@@ -695,8 +710,9 @@ impl Generator {
         scenario.failures.catch_up = self.millis(1..=2_000);
     }
 
-    /// For one of three seeds the store is always slow. Requests then time out before or after
-    /// their replies.
+    /// Draws the time-out of store requests, and for one of three seeds a store that is always
+    /// slow. The two are independent, so in some seeds the replies regularly arrive after their
+    /// time-out.
     fn draw_store(&mut self, scenario: &mut Scenario) {
         let network = &mut scenario.network;
         network.timeout = self.millis(20..=4_000);
@@ -705,8 +721,8 @@ impl Generator {
         }
     }
 
-    /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a
-    /// single replica.
+    /// In one of four seeds, shortens `replace-after` so much that many faults outlast it. A
+    /// quarter of these seeds also have only one replica of each partition.
     fn draw_replacement(&mut self, scenario: &mut Scenario) {
         if self.is_one_in(4) && scenario.rules().hands_over_leases {
             scenario.failures.replace_after = Some(self.millis(1_000..=60_000));
@@ -743,8 +759,8 @@ impl Generator {
                 .count(groups / 10..=groups / 4)
                 .min(default.packet_rows);
         }
-        // Grants and moves take more rounds with these limits, so most seeds keep the tighter
-        // budgets of a single round.
+        // With lower limits for offers and moves, the driver needs several rounds, and the checker
+        // must allow longer outages. So only a few seeds get these limits.
         if self.is_one_in(16) {
             limits.offers_in_flight = self
                 .count(groups / 3..=groups / 2)
@@ -788,7 +804,8 @@ impl Generator {
     }
 
     fn move_to_burst(&mut self, operation: &mut Operation, bursts: &[Burst], timings: &Timings) {
-        // Operations that are no faults also have to work in a cluster without any.
+        // One of 8 faults stays outside the bursts, but half of the other operations do, because
+        // they must also be tested in a healthy cluster.
         let odds = if operation.action.is_fault() { 8 } else { 2 };
         let Some(Burst { at, trigger }) = self.one_of(bursts).filter(|_| !self.is_one_in(odds))
         else {
@@ -819,14 +836,16 @@ impl Generator {
         for parameter in action.parameters() {
             match parameter {
                 Parameter::Node => {
-                    // An added node is a new one, or one that may have been removed.
+                    // `add-node` can name a new node, or an existing one that another operation may
+                    // have removed.
                     let count = names.nodes().len() as u32 + u32::from(action == Action::AddNode);
                     let number = self.rng.random_range(1..=count.max(1));
                     operation.node = Some(name(ProcessSelector::One(Process::Node(
                         number as usize - 1,
                     ))));
                 }
-                // An incident sends commands to standbys.
+                // These commands go to the active driver. Commands to a standby are tested by the
+                // incident `racing_commands`.
                 Parameter::Target if action.is_command() => {}
                 Parameter::Target => {
                     let target = match action {
@@ -836,13 +855,14 @@ impl Generator {
                     };
                     operation.target = target.map(name);
                 }
-                // Draws `to` as well.
+                // Both ends of the link are drawn here, so `Parameter::To` has nothing left to do.
                 Parameter::From => {
                     let (from, to) = self.link_ends(scenario);
                     operation.from = from.map(name);
                     operation.to = to.map(name);
                 }
-                // Some faults outlast the time in which the cluster has to work around them.
+                // One of 8 faults lasts so long that the cluster can't just wait for its end, but
+                // must recover while it goes on.
                 Parameter::For if self.rng.random_range(0..8) == 0 => {
                     operation.duration = Some(self.millis(20_000..=90_000));
                 }
@@ -879,7 +899,8 @@ impl Generator {
                 Parameter::Percent => operation.percent = Some(self.rng.random_range(5..=90)),
                 Parameter::Step => {
                     let bound = scenario.clock_bound().millis().max(1) as i64;
-                    // Half of the steps take the clock to a limit.
+                    // The range is twice the bound, so after clamping, half of the steps have the
+                    // largest allowed size.
                     let step = self.rng.random_range(-2 * bound..=2 * bound);
                     operation.step = Some(SignedDuration::from_millis(step.clamp(-bound, bound)));
                 }
@@ -891,7 +912,8 @@ impl Generator {
                 Parameter::To | Parameter::Partitions | Parameter::Table => {}
             }
         }
-        // Handovers are short, so only frequent ones meet the other faults.
+        // A handover is over quickly, so a single one rarely overlaps with another fault. Half of
+        // the `resign` operations therefore repeat.
         if action == Action::Resign
             && scenario.rules().hands_over_leases
             && !swarm.single
@@ -917,7 +939,8 @@ impl Generator {
         }
     }
 
-    /// Senders and receivers of links: one process, and another one or several.
+    /// Draws `from` and `to` of a network fault. One end is a single process, and the other end is
+    /// one or several processes.
     fn link_ends(
         &mut self,
         scenario: &Scenario,
@@ -937,14 +960,15 @@ impl Generator {
         (Some(from), Some(to))
     }
 
-    /// A driver; in half of all cases none, which means the active one.
+    /// Draws the target of a fault that hits one driver. In half of all cases it is `None`, which
+    /// means the driver that is active when the fault happens.
     fn driver(&mut self, scenario: &Scenario) -> Option<ProcessSelector> {
         let drivers = scenario.cluster.drivers;
         let index = self.rng.random_range(0..2 * drivers.max(1));
         (index < drivers).then_some(ProcessSelector::One(Process::Driver(index as usize)))
     }
 
-    /// One process, or all of a kind.
+    /// Draws the target of an `upgrade`: one process, all nodes, all drivers, or all processes.
     fn upgrade_target(&mut self, scenario: &Scenario) -> Option<ProcessSelector> {
         let one = ProcessSelector::One(self.process(scenario, false));
         self.one_of(&[

@@ -1,5 +1,6 @@
-//! [`Tolerances`]: the largest faults that must interrupt no partition. They follow from the
-//! settings alone.
+//! Computes from the settings of a scenario how large a fault can be without interrupting any
+//! partition. A fault within these [`Tolerances`] is a *small fault*. The swarm draws faults just
+//! below these limits, and the checker verifies that they do no harm.
 
 use std::time::Duration;
 
@@ -11,14 +12,17 @@ use crate::process::{ProcessSelector, STANDBY};
 use crate::scenario::Scenario;
 use crate::sections::RETRANSMIT_DELAY;
 
-/// Number of heartbeat intervals for which a connection must outlast a silence.
+/// A small fault may silence a connection for at most this many heartbeat intervals. The exchange
+/// closes a connection after 20.
 const SILENT_HEARTBEATS: u32 = 15;
 
-/// Allowance for timers and clocks that count in whole milliseconds.
+/// Extra time that the limits leave for rounding, because timers and clocks count in whole
+/// milliseconds.
 pub const ROUNDING: Duration = Duration::from_millis(10);
 
-/// The limits of a **small fault**: alone, it costs no lease and causes no takeover. Zero tolerates
-/// nothing.
+/// The largest size of each kind of **small fault**, which is a fault that by itself must neither
+/// end a lease nor cause a takeover. A limit of zero means that no fault of that kind counts as
+/// small.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tolerances {
     /// A pause of the active driver, or a stall of the store.
@@ -52,8 +56,10 @@ impl Tolerances {
             return Self::default();
         }
         let drift = (2 * lease.times(scenario.clocks.drift_ppm) / 1_000_000).floor_micros();
-        // A renewal may wait for the write before it. The messages are the batch, and the error of
-        // the node's clock.
+        // The longest time from the decision to renew until the holder can rely on the renewal. It
+        // has two store requests, because the renewal may have to wait for the previous write. One
+        // message carries the batch to the node, and two more are the round trip by which the
+        // node's estimate of the driver's clock can be off.
         let renewal = 2 * request + 3 * message + drift + ROUNDING;
         let left_at_renewal = lease - timings.renewal_interval();
         let silence = SILENT_HEARTBEATS * node_heartbeat;
@@ -68,7 +74,8 @@ impl Tolerances {
             },
             standby_pause: silence,
             clog: margin.min(until_detection).saturating_sub(RETRANSMIT_DELAY),
-            // The delay counts for the batch, and in both directions for the node's clock.
+            // The delay counts three times: once for the message with the batch, and twice for the
+            // round trip with which the node estimates the driver's clock.
             delay: (margin / 3).floor_micros().min(until_detection),
         }
     }

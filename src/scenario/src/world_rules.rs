@@ -9,8 +9,9 @@ pub struct WorldRules {
     /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run
     /// the code of `leasehold node`, and get their leases in packets from the drivers.
     pub nodes_watch_store: bool,
-    /// Any replica can win the election of a group, also before the failure of its leader is
-    /// detected. Otherwise the first replica that is up wins.
+    /// Whether any replica can become the leader of a partition's replicas, even before the
+    /// failure of the previous leader is detected. Otherwise the first replica that is up becomes
+    /// the leader.
     pub elects_any_replica: bool,
     /// The voters of the store are nodes of the cluster, one for each driver. See
     /// [`StoreMajority`]. A driver crashes and pauses with its node. Until the store has a leader
@@ -53,11 +54,12 @@ impl WorldRules {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreMajority {
-    /// It is up.
+    /// A majority of the voters is certainly up.
     Kept,
-    /// That depends on which nodes are the voters. Only Ignite's REST API names them.
+    /// The answer depends on which nodes are the voters. That is only known if the cluster was
+    /// imported from Ignite's REST API.
     Uncertain,
-    /// It is not.
+    /// Too many nodes are down for a majority, whichever nodes are the voters.
     Lost,
 }
 

@@ -1,5 +1,9 @@
-//! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated
-//! cluster.
+//! Lets the daemon's event loop run a simulated cluster, for `leasehold run`.
+//!
+//! [`SimulatedCluster`] wraps the simulator's `Cluster` as a `StateMachine`. It passes the drivers'
+//! store requests on to the real store, and translates the simulator's events into those of the
+//! daemon. It also stores what the next run needs to continue: the *definition* (the scenario that
+//! was started), the *progress* (how far the run has come in it), and the measured outages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,23 +70,26 @@ pub struct SimulatedCluster {
     latency_rng: ChaCha8Rng,
     /// Indexes of the nodes that have started with the cluster.
     first_nodes: BTreeSet<usize>,
-    /// The definition, until it is stored together with the first progress.
+    /// The definition of the scenario, as long as it is not in the store. The first write of the
+    /// progress stores it too.
     unstored_definition: Option<Definition>,
-    /// Whether the progress is stored. A run with the default world needs none until it gets a
-    /// fault.
+    /// Whether this run stores its position in the scenario. A run without a scenario and with the
+    /// simulator's default settings need not, until an operation is requested over HTTP.
     keeps_progress: bool,
-    /// The [number of changes](Cluster::progress_changes) in the stored progress.
+    /// The value of [`Cluster::progress_changes`] when the progress was last stored, or `None`
+    /// before the first write.
     stored_changes: Option<u64>,
     assumptions: Assumptions,
     outage_writer: OutageWriter,
 }
 
 impl SimulatedCluster {
-    /// Commits a start, and creates its cluster from the stored leases. Returns `None` if another
-    /// process has changed the cluster record since the start was planned. May block.
+    /// Stores the changes that `plan` needs, and creates the simulated cluster from the stored
+    /// leases. Returns `None` if another process has changed the cluster record since the start was
+    /// planned. May block.
     ///
     /// # Errors
-    /// If the record or the scenario can't be stored.
+    /// If the cluster record or the scenario can't be stored.
     pub fn start(
         plan: SimulationStart,
         store: &dyn Metastorage,
@@ -94,7 +101,8 @@ impl SimulatedCluster {
             return Ok(None);
         };
         let update = started.leases.to_update();
-        // Processes may still run under the ids of real nodes.
+        // Simulated nodes take their ids from the stored leases. They must not take the ids of real
+        // nodes, because those processes may still be running.
         let has_real_nodes = started.catalog.record().kind == ClusterKind::Real;
         let leases = match &update {
             Some(update) if !has_real_nodes => update.batch.clone(),
@@ -119,7 +127,8 @@ impl SimulatedCluster {
         }
         let has_scenario = plan.definition.source.is_some();
         let mut machine = Self::new(cluster, plan.definition, keeps_progress, outage_progress);
-        // A run without a scenario can also start while the disk is full.
+        // Only a run with a scenario must store it before it starts. Other runs skip this write, so
+        // that they can start even while the disk is full.
         if has_scenario {
             machine.store_progress(store, false)?;
         }
@@ -148,8 +157,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// The operation of an HTTP request. A step of a clock is refused if the cluster would make it
-    /// smaller.
+    /// Parses the operation of an HTTP request. It refuses a clock step beyond the scenario's
+    /// `clock-bound`, because the simulation would silently shorten that step.
     fn parse_requested(&self, request: OperationRequest) -> Result<Box<Operation>, String> {
         let operation: Box<Operation> = serde_json::from_value(request.fields.into())
             .map_err(|error| InvalidOperation::from(error).to_string())?;
@@ -163,7 +172,8 @@ impl SimulatedCluster {
         Ok(operation)
     }
 
-    /// Checks the assumptions after a step of the cluster, and translates the outputs of that step.
+    /// Translates the outputs of a step of the cluster for the daemon. It also notes the measured
+    /// outages, and whether the step has broken an assumption of the safety argument.
     fn finish_step(&mut self, outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
         let mut translated = Vec::new();
         for output in outputs {
@@ -183,9 +193,9 @@ impl SimulatedCluster {
         translated
     }
 
-    /// Answers a driver's request about its outage log without executing it. The stored log has the
-    /// measured outages instead, which include the driver's explanation. Returns false for any
-    /// other request.
+    /// Answers a simulated driver's request to write, prune or check the outage log, without
+    /// sending it to the store. In a simulation, the stored log has the outages that the simulator
+    /// measures, not the drivers' estimates. Returns false for any other request.
     fn answer_outage_call(&mut self, call: &StoreCall) -> bool {
         let reply = match call.request {
             StoreRequest::WriteOutages { .. } | StoreRequest::PruneOutages(_) => {
@@ -244,7 +254,7 @@ impl SimulatedCluster {
             .collect()
     }
 
-    /// The simulated cluster.
+    /// The simulator's cluster, for reading its state.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -373,8 +383,9 @@ impl StateMachine for SimulatedCluster {
         call: CallId,
         mut reply: StoreReply,
     ) -> LocalTime {
-        // A new driver continues the open outages that it reads. It must find those without a
-        // cause by itself, or they would never get one.
+        // A driver that becomes active continues the open outages that it reads from the store.
+        // Hide those that have no cause yet, so that the driver detects them itself. Otherwise they
+        // would never get a cause.
         if let StoreReply::Read(stored) = &mut reply {
             let open = &mut stored.outages.open;
             open.retain(|record| record.outage.cause != OutageCause::Unknown);
@@ -478,7 +489,8 @@ fn translate_output(output: ClusterOutput) -> Option<DaemonOutput> {
             Some(DaemonOutput::Answer(id, answer))
         }
         ClusterOutput::Event(event) => translate_event(event).map(DaemonOutput::Event),
-        // Only a simulated store can do these: `Start` refuses such scenarios.
+        // These faults need a simulated store. They don't occur here, because `leasehold run`
+        // refuses a scenario that has them.
         ClusterOutput::StoreCrashed(_)
         | ClusterOutput::ConcurrentWrite(_)
         | ClusterOutput::RestoreStore(_)

@@ -1,4 +1,5 @@
-//! Converts an operation from the format of scenario files into a request for the daemon.
+//! Parses the body of `POST /v1/operations`, which has the format of an operation in a scenario
+//! file. The daemon does not know that format, so it is given [`parse_operation`] as a function.
 
 use std::time::Duration;
 
@@ -32,8 +33,8 @@ pub fn parse_operation(
     })
 }
 
-/// Whether an operation asks for a larger step of a clock than `bound`, at which simulated clocks
-/// stop.
+/// Whether an operation steps a clock by more than `bound`, which is the largest error that a
+/// simulated clock may have.
 pub fn steps_clock_beyond(operation: &Operation, bound: Duration) -> bool {
     operation.action == Action::StepClock
         && operation

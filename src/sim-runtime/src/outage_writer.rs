@@ -1,4 +1,6 @@
-//! [`OutageWriter`]: stores the outages that a simulation has measured.
+//! Stores the outages that the simulator measures during `leasehold run`, so that `leasehold
+//! outages` can list them later. `SimulatedCluster` passes each changed outage to the
+//! [`OutageWriter`], and lets it write before the event loop carries out the outputs of a step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +11,8 @@ use leasehold_metadata::outages::{OutageProgress, OutageRecord};
 use leasehold_metadata::records::outages::{self, PRUNE_EVERY};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 
-/// While an outage lasts, the time is stored again when the outage has become longer by this
-/// fraction of its duration.
+/// While an outage lasts, the present cluster time is stored again at intervals of the outage's
+/// duration divided by this number. So a long outage needs few writes.
 const STORE_AGAIN_DIVISOR: u32 = 64;
 
 /// The shortest cluster time between two writes, unless an outage begins or ends.
@@ -20,7 +22,8 @@ const MIN_STORE_AGAIN: Duration = Duration::from_secs(1);
 /// at full speed always stores the same bytes.
 #[derive(Debug)]
 pub(crate) struct OutageWriter {
-    /// Its time is that of the last attempt to write.
+    /// The highest number and the latest end of all outages, and the cluster time of the last
+    /// attempt to write. It is stored with each write.
     progress: OutageProgress,
     /// The outages whose latest state the store lacks, by number.
     unstored: BTreeMap<u64, Arc<OutageRecord>>,
@@ -55,11 +58,13 @@ impl OutageWriter {
         self.unstored.len() as u64
     }
 
-    /// Writes the changed outages and the time, if that is due. `open_since` is the start of the
-    /// oldest outage that is going on. At most `kept` ended outages are kept. May block.
+    /// Writes the changed outages and the present cluster time, if a write is due. `open_since` is
+    /// the start of the oldest outage that is going on. At most `kept` ended outages are kept. May
+    /// block.
     ///
-    /// The time is needed because no batch may be stored during an outage. The next run would
-    /// otherwise continue at an earlier time, and make the outage shorter than it was shown.
+    /// The time must be stored here because an outage can keep all batches from being stored. The
+    /// next run would then continue at the time of the last batch, and make the outage shorter than
+    /// it was shown.
     pub(crate) fn write_if_due(
         &mut self,
         store: &dyn Metastorage,

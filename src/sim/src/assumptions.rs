@@ -1,6 +1,12 @@
-//! [`Assumptions`]: finds the assumptions of the safety argument that a run breaks.
+//! Finds out which assumptions of the safety argument a run has broken. leasehold only promises
+//! safety under the assumptions that docs/ARCHITECTURE.md lists, for example that clocks agree
+//! within the maximum skew. A scenario is free to break them, and a violation is then not
+//! necessarily a bug.
 //!
-//! docs/ARCHITECTURE.md lists them.
+//! The report of a violation therefore names the broken assumptions, and the
+//! [shrinker](crate::shrink) takes care to break no further ones. Some assumptions are judged only
+//! by the kinds of faults and their order, so [`Assumptions`] can also name one that was in fact
+//! kept.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,25 +24,39 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::observer::Observer;
 
-/// Follows the clocks and the operations of one run.
+/// An observer that follows the clocks and the faults of one run, to find out which assumptions of
+/// the safety argument the run breaks.
 #[derive(Debug, Default)]
 pub struct Assumptions {
-    /// The offsets of the clocks on which leases have expired.
-    offsets: Option<OffsetRange>,
+    /// The lowest and the highest offset from the simulator's exact time that any clock has had so
+    /// far. Only the clocks that decide when leases expire count: those of active drivers, and
+    /// those of nodes in the model `ignite-3`.
+    clock_offsets: Option<OffsetRange>,
     max_skew: Duration,
     drift_ppm: u64,
-    /// The operations that were executed. One that repeats is listed once.
+    /// The faults and other operations that were executed so far. An operation that repeats is
+    /// listed only once.
     operations: Vec<Operation>,
-    /// Describes the first restore that was too short.
+    /// Set by the first restore from a backup during which the store was offline for a shorter
+    /// time than safety requires. It is the message that tells the user so.
     short_restore: Option<String>,
+    /// Whether a fault has frozen a machine, and the scenario also changes the wall clock of that
+    /// machine. A process notices a freeze only by the jump of its wall clock, so it might then
+    /// miss the freeze.
     has_hidden_freeze: bool,
+    /// Whether the timings, such as the lease interval, were changed, and a later fault could have
+    /// erased that change from the store.
     has_lost_timings: bool,
+    /// Whether the run has both a fault that can put a driver's clock behind, and one that can
+    /// make the store lose writes. Together, they could let a new lease start before a lost one.
     has_lost_cluster_time: bool,
+    /// Whether the latency of the store and the network varies so much that a standby can miss
+    /// heartbeats, and take over from a healthy driver.
     is_latency_unsteady: bool,
 }
 
-/// The assumptions that a simulation can break, in the order of the safety argument. The last one
-/// is only needed for availability.
+/// The assumptions that a simulation can break. The first six are assumptions 1 to 6 of the safety
+/// argument in docs/ARCHITECTURE.md. The last one is only needed for availability.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Assumption {
     ClocksAgree,
@@ -48,7 +68,7 @@ enum Assumption {
     LatencyIsSteady,
 }
 
-/// The lowest and the highest offset of several clocks.
+/// The lowest and the highest offset from the simulator's true time among several clocks.
 #[derive(Clone, Copy, Debug)]
 struct OffsetRange {
     min: SignedDuration,
@@ -56,13 +76,13 @@ struct OffsetRange {
 }
 
 impl Assumptions {
-    /// Describes each assumption that the run has broken.
+    /// Returns a message for the user about each assumption that the run has broken so far.
     pub fn broken(&self) -> Vec<String> {
         self.describe_broken().into_values().collect()
     }
 
-    /// Whether this run has kept each assumption that the `other` run has kept.
-    pub(crate) fn keeps_those_of(&self, other: &Self) -> bool {
+    /// Whether each assumption that this run has broken was also broken by the `other` run.
+    pub(crate) fn breaks_no_more_than(&self, other: &Self) -> bool {
         let broken_by_other = other.describe_broken();
         self.describe_broken()
             .keys()
@@ -71,7 +91,7 @@ impl Assumptions {
 
     fn describe_broken(&self) -> BTreeMap<Assumption, String> {
         let mut broken = BTreeMap::new();
-        let spread = self.offsets.map_or(Duration::ZERO, |range| {
+        let spread = self.clock_offsets.map_or(Duration::ZERO, |range| {
             (range.max - range.min).unsigned_abs().floor_millis()
         });
         if spread > self.max_skew {
@@ -113,13 +133,20 @@ impl Assumptions {
 
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let scenario = cluster.scenario();
-        for earlier in &self.operations {
-            self.has_lost_timings |=
-                earlier.action == Action::ScaleTimings && may_lose_timings([earlier, operation]);
-            // Unlike a freeze, setting the clocks back can also take them behind an earlier loss.
-            self.has_lost_cluster_time |= may_lose_cluster_time(earlier, operation)
+        // Compare the new operation with each earlier one, because their order matters. A change of
+        // the timings, or a freeze of a driver, only breaks an assumption if the store loses writes
+        // *afterwards*. See the test
+        // `loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption`.
+        for earlier_operation in &self.operations {
+            self.has_lost_timings |= earlier_operation.action == Action::ScaleTimings
+                && may_lose_timings([earlier_operation, operation]);
+            // The fault `wrong-clock` also breaks an assumption if it comes after the store has
+            // lost writes, because it can set the clocks back to before the timestamps of those
+            // writes. A freeze can't do that. See the test
+            // `each_excluded_combination_of_faults_is_named`.
+            self.has_lost_cluster_time |= may_lose_cluster_time(earlier_operation, operation)
                 || (operation.action == Action::WrongClock
-                    && may_lose_cluster_time(operation, earlier));
+                    && may_lose_cluster_time(operation, earlier_operation));
         }
         if !self.operations.contains(operation) {
             self.operations.push(operation.clone());
@@ -132,8 +159,12 @@ impl Assumptions {
         }
     }
 
+    /// Notes a broken assumption if a restore from a backup keeps the store offline for too short a
+    /// time. The restore can erase a takeover, and only a long downtime makes the replaced driver
+    /// suspect that it has missed something.
     fn check_restore(&mut self, cluster: &Cluster, downtime: Duration) {
-        // During a change of the timings, a driver may still use the earlier ones.
+        // Shortly after a change of the timings, some drivers still use the old values. So compute
+        // the required downtime from the largest values that any driver uses.
         let mut longest = Waits::of(cluster.scenario().timings);
         for driver in cluster.drivers().iter().flat_map(|driver| &driver.running) {
             longest = longest.max(Some(Waits::of(driver.placement().timings())));
@@ -148,14 +179,18 @@ impl Assumptions {
         }
     }
 
-    /// Looks at the clocks of the cluster. Call it after each step.
+    /// Records how far the clocks of the cluster are apart. This method must run after each step of
+    /// the simulation, which happens by itself if `self` is passed to the simulation as an
+    /// [`Observer`].
     pub fn check_clocks(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let scenario = cluster.scenario();
         self.max_skew = scenario.timings.max_skew;
         self.drift_ppm = scenario.clocks.drift_ppm;
 
-        // A freeze puts cluster time behind without breaking an assumption.
+        // While a driver's machine is frozen, its cluster time stands still and falls behind. That
+        // breaks no assumption. So in a scenario with freezes, compare the wall clocks of the
+        // drivers' machines, which a freeze does not affect.
         let has_freeze = scenario.has_any(&[Action::FreezeDriver]);
         let active = cluster.drivers().iter().filter(|driver| driver.is_active());
         let drivers = active.filter_map(|driver| {
@@ -167,7 +202,7 @@ impl Assumptions {
         });
         let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());
         for offset in drivers.chain(watchers.map(|node| node.clock.ahead(now))) {
-            let range = self.offsets.get_or_insert(OffsetRange {
+            let range = self.clock_offsets.get_or_insert(OffsetRange {
                 min: offset,
                 max: offset,
             });

@@ -1,4 +1,6 @@
-//! [`run`]: one checked run of a scenario. [`Campaign`]: runs of many seeds on several threads.
+//! Runs scenarios for `leasehold check`. [`run`] simulates one seed with the checker and the
+//! metrics attached, until the scenario ends or an invariant is violated. A [`Campaign`] does that
+//! for many seeds on several threads, and adds up their results in a [`CampaignSummary`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -19,23 +21,27 @@ use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
 use crate::simulation::{Simulation, SimulationError};
 
-/// Creates an empty store for a run.
+/// A function that creates an empty store. Each run calls it to get a store of its own.
 pub type StoreFactory = fn() -> Result<Arc<dyn CrashableStore>, StoreError>;
 
-/// Default number of seeds of a scenario with random faults.
+/// How many seeds `leasehold check` runs for a scenario with random faults, unless the user asks
+/// for another number.
 pub const DEFAULT_SEEDS: u64 = 600;
 
-/// Duration of a run whose scenario sets neither `duration` nor `heal`.
+/// The simulated time of a run whose scenario sets neither `duration` nor `heal`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(600);
 
-/// Time that a run continues after the cluster must have recovered.
+/// After all faults have ended at `heal`, the cluster must recover by a deadline. A run continues
+/// for this long beyond that deadline, so that the checker can see whether the cluster has
+/// recovered.
 const DURATION_AFTER_RECOVERY: Duration = Duration::from_secs(5);
 
-/// Changes the simulated time of the runs. The end of all faults and the latest random fault keep
-/// their distance to the end of the run.
+/// Changes for how long a scenario runs. The time `heal` and the end of the period with random
+/// faults move by the same amount, so the cluster has as much time to recover as before.
 ///
 /// # Errors
-/// If the time is too short for the faults: a time that is long enough, in whole seconds.
+/// If `duration` leaves no time for the faults, returns a duration in whole seconds that is long
+/// enough.
 pub fn set_run_duration(scenario: &mut Scenario, duration: Duration) -> Result<(), Duration> {
     let before = run_duration(scenario);
     let move_with_end = |time: Duration| time.saturating_add(duration).saturating_sub(before);
@@ -48,7 +54,8 @@ pub fn set_run_duration(scenario: &mut Scenario, duration: Duration) -> Result<(
         min = before.saturating_sub(swarm.until) + swarm.from;
         swarm.until = move_with_end(swarm.until);
     }
-    // Without a duration, a run ends when the cluster must have recovered.
+    // A scenario that sets `heal` but no duration ends a fixed time after `heal`. Moving `heal`
+    // above has already given such a scenario the requested length, so its duration stays unset.
     if scenario.heal.is_none() || scenario.duration.is_some() {
         scenario.duration = Some(duration);
     }
@@ -59,37 +66,44 @@ pub fn set_run_duration(scenario: &mut Scenario, duration: Duration) -> Result<(
     }
 }
 
-/// The result of one run.
+/// The outcome of simulating one seed of a scenario: what was checked, what was measured, and the
+/// violation if there was one.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RunResult {
-    /// Seed of the run.
+    /// The seed with which this run can be repeated.
     pub seed: u64,
-    /// Hash of all events.
+    /// A hash of all events of the run. The same scenario and seed always give the same hash.
     pub trace_hash: u64,
-    /// Number of events.
+    /// How many events were simulated, such as ticks and the arrivals of messages.
     pub events: u64,
-    /// Simulated time.
+    /// The simulated time from the start of the run to its last event.
     pub elapsed: Duration,
-    /// Number of times that each operation was executed.
+    /// How often each kind of fault or other operation was executed.
     pub operations: BTreeMap<Action, u64>,
-    /// Number of checks of each invariant that could have failed.
+    /// How often each invariant was checked in a situation in which it could have failed. A count
+    /// of 0 shows that the run has not tested the invariant.
     pub checks: BTreeMap<Invariant, u64>,
-    /// For how much of the time with faults the checker has demanded service.
+    /// Shows how much the run says about availability. It has the time from the first fault until
+    /// `heal`, summed over all partitions, and the part of that time in which the checker would
+    /// have tolerated no outage.
     pub partition_time: PartitionTime,
-    /// What was not checked.
+    /// The checks that this run had to skip, for example because no driver was working when the
+    /// run ended. The report lists them, so that the user does not think they have passed.
     pub omissions: Vec<Omission>,
-    /// Measured values.
+    /// The outages, renewal margins, writes and other metrics of the run.
     pub measures: RunMetrics,
-    /// The results of the scenario's expectations for this run alone.
+    /// Whether this run, taken alone, has met each limit that the scenario sets, such as a limit
+    /// on the length of outages.
     pub expectations: Vec<ExpectationResult>,
     /// The first violation, which ended the run.
     pub violation: Option<Violation>,
-    /// Whether the run was stopped before its end.
+    /// Whether the caller's `stop` flag has ended the run before the scenario was over. This is
+    /// false after a violation.
     pub is_stopped_early: bool,
 }
 
-/// Simulated time of a run: the scenario's duration, or the time until the cluster must have
-/// recovered from all faults.
+/// For how much simulated time a scenario runs. If it sets no duration, it runs until shortly after
+/// the cluster must have recovered from `heal`, or for ten minutes if it has no `heal` either.
 pub fn run_duration(scenario: &Scenario) -> Duration {
     let recovered = scenario
         .heal
@@ -97,11 +111,13 @@ pub fn run_duration(scenario: &Scenario) -> Duration {
     scenario.duration.or(recovered).unwrap_or(DEFAULT_DURATION)
 }
 
-/// Runs a scenario until its end, the first violation, or until `stop` is set. The faults of its
-/// swarm must have been drawn already, by [`Scenario::for_seed`].
+/// Runs and checks a scenario until it ends, an invariant is violated, or `stop` is set. A panic
+/// during the run is reported as a violation. If the scenario is a swarm, first call
+/// [`Scenario::for_seed`], which draws its faults.
 ///
 /// # Errors
-/// If the store can't be created or watched. This is not a violation.
+/// Fails if the store can't be created or watched. That is a problem of the machine, not a
+/// violation.
 pub fn run(
     scenario: &Scenario,
     store_factory: StoreFactory,
@@ -111,12 +127,13 @@ pub fn run(
     run_observed(scenario, store_factory, stop, &mut observer)
 }
 
-/// An observer that may also read the state of the checker.
+/// An observer that may also read the state of the checker. The chart of `check --html` is recorded
+/// through this trait.
 pub(crate) trait CheckObserver {
-    /// The receiver of the events.
+    /// The ordinary [`Observer`] to which the simulation reports its events.
     fn observer(&mut self) -> &mut dyn Observer;
 
-    /// The checker has judged an event.
+    /// Called after each step of the simulation, when the checker has finished checking it.
     fn after_checks(&mut self, _cluster: &Cluster, _checker: &Checker) {}
 }
 
@@ -126,7 +143,8 @@ impl CheckObserver for &mut dyn Observer {
     }
 }
 
-/// Like [`run`], with an observer that reads the checker.
+/// Runs and checks a scenario like [`run`], but lets the observer read the state of the checker
+/// after each step.
 pub(crate) fn run_observed(
     scenario: &Scenario,
     store_factory: StoreFactory,
@@ -160,6 +178,9 @@ pub(crate) fn run_observed(
     let elapsed = cluster.now() - cluster.started_at();
     match result {
         Ok(Ok(())) => {}
+        // The simulation could not continue, for example because it can't decode the stored leases.
+        // Report that as a violation, like a panic, so that the user gets a seed with which to
+        // replay it.
         Ok(Err(error)) => checker.fail(elapsed, &error.to_string()),
         Err(panic) => checker.fail(elapsed, &format!("panic: {}", panic_message(&*panic))),
     }
@@ -192,14 +213,14 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(owned).unwrap_or("without a message")
 }
 
-/// Runs of many seeds of a scenario. The runs are independent, so the result does not depend on the
-/// number of threads.
+/// Runs many seeds of one scenario in parallel. The runs are independent, so the result of each
+/// seed does not depend on the number of threads.
 pub struct Campaign<'a> {
-    /// The scenario. Each seed draws its own faults from the scenario's swarm.
+    /// The scenario to run. If it is a swarm, each seed draws its own settings and faults from it.
     pub scenario: &'a Scenario,
-    /// Creates the store of each run.
+    /// Called once for each seed, so that every run begins with an empty store of its own.
     pub store_factory: StoreFactory,
-    /// Number of threads.
+    /// How many seeds run at the same time, each on its own thread. 0 counts as 1.
     pub jobs: usize,
     /// Ends the campaign when set. Unfinished runs are discarded.
     pub stop: &'a AtomicBool,
@@ -233,8 +254,11 @@ impl Campaign<'_> {
         self.run_on_threads(seeds, &mut should_continue, Some(&mut on_violation))
     }
 
-    /// The work of [`run`](Self::run). It is not generic, so that it is compiled in this crate,
-    /// with optimisation.
+    /// Implements both [`run`](Self::run) and [`run_all`](Self::run_all). Without `on_violation`,
+    /// no further seed is started after a violation.
+    ///
+    /// The callbacks are `dyn` for speed. A generic function would be compiled as part of its
+    /// caller, the crate `cli`, which is usually built without optimisation.
     fn run_on_threads(
         &self,
         seeds: Range<u64>,
@@ -287,10 +311,10 @@ impl Campaign<'_> {
         })
     }
 
-    /// Runs one seed.
+    /// Draws the faults for one seed, and runs it on the calling thread.
     ///
     /// # Errors
-    /// If its store can't be created.
+    /// If the store of the run can't be created.
     pub fn run_seed(
         &self,
         seed: u64,
@@ -301,38 +325,44 @@ impl Campaign<'_> {
     }
 }
 
-/// The combined results of many runs.
+/// The results of many seeds of one scenario, added up for the report of `leasehold check`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct CampaignSummary {
-    /// Number of runs.
+    /// How many runs the summary includes. Each run has its own seed.
     pub seeds: u64,
-    /// Number of events.
+    /// How many events were simulated in all runs together.
     pub events: u64,
-    /// Simulated time.
+    /// The simulated time of all runs together.
     pub elapsed: Duration,
-    /// Combined hash of all traces. It does not depend on the order of the runs.
+    /// A hash of all events of all runs. It does not depend on the order in which the runs finish.
     pub trace_hash: u64,
-    /// For each operation: the number of executions, and the number of runs with at least one.
+    /// For each kind of fault or other operation: how often it was executed, and in how many runs.
     pub operations: BTreeMap<Action, (u64, u64)>,
-    /// For each invariant: the number of checks that could have failed, and the number of runs
-    /// with at least one.
+    /// For each invariant: how often it was checked in a situation in which it could have failed,
+    /// and in how many runs.
     pub checks: BTreeMap<Invariant, (u64, u64)>,
-    /// For how much of the time with faults the checker has demanded service.
+    /// Shows how much the runs say about availability. It has the time from the first fault until
+    /// `heal`, summed over all partitions and runs, and the part of that time in which the checker
+    /// would have tolerated no outage.
     pub partition_time: PartitionTime,
-    /// What was not checked, and in how many seeds.
+    /// The checks that some runs could not make, each with the number of these runs.
     pub omissions: BTreeMap<Omission, u64>,
-    /// Measured values.
+    /// The metrics of all runs together. They list the individual outages only if there is a
+    /// single run.
     pub measures: RunMetrics,
-    /// The totals of each run, by seed.
+    /// The totals of each run, such as its number of lapsed leases, by seed. They are not added
+    /// up, because a scenario can set a limit such as "at most one lapse in 99% of the runs".
     pub totals: BTreeMap<u64, RunTotals>,
-    /// For each limit of the scenario's expectations, the result of the run that was worst for it.
+    /// For each limit that the scenario sets, such as one on the length of outages, the result of
+    /// the run with the worst value.
     pub worst_runs: Vec<ExpectationResult>,
     /// Of the runs with a violation, the one with the lowest seed.
     pub failed: Option<RunResult>,
 }
 
 impl CampaignSummary {
-    /// Evaluates each limit of valid expectations for all runs together.
+    /// Checks the combined metrics of all runs against each limit in `expectations`, and names the
+    /// worst seed for each limit. The expectations must come from a validated scenario.
     pub fn evaluate(&self, expectations: &[Expectation]) -> Vec<ExpectationResult> {
         let totals: Vec<_> = self.totals.values().copied().collect();
         let mut results = evaluate(expectations, &self.measures, &totals);
@@ -346,7 +376,7 @@ impl CampaignSummary {
         results
     }
 
-    /// Adds a run.
+    /// Adds the result of a finished run. All runs must be of the same scenario.
     pub fn add(&mut self, result: RunResult) {
         self.seeds += 1;
         self.events += result.events;

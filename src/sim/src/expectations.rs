@@ -1,4 +1,7 @@
-//! Compares the measured values of runs with the expectations of their scenario.
+//! Compares the metrics of runs with the *expectations* of their scenario. An expectation is a
+//! limit that the author of a scenario sets, for example on how long a partition may be unserved.
+//! Unlike an invariant, it is evaluated only at the end: once for each run, and once for all seeds
+//! together (see `campaign.rs`).
 
 use std::time::Duration;
 
@@ -11,20 +14,23 @@ use crate::measure::RunMetrics;
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct ExpectationResult {
-    /// What was measured.
+    /// The quantity that the expectation limits, such as the margin of renewals.
     pub measure: Measure,
     /// Unit of `limit` and `measured`.
     pub unit: Unit,
     /// The percentile that was compared: 0 is the minimum, 100 the maximum.
     pub percentile: f64,
-    /// The limit.
+    /// The lowest or the highest value that the scenario allows.
     #[serde(flatten)]
     pub limit: Limit,
-    /// The value; times have a precision of 0.1 %. `None` for the margin if there was no renewal.
+    /// The measured value at `percentile`. Times have a precision of 0.1%. It is `None` if there
+    /// was nothing to measure, which happens if the limit is on the margin of renewals and no
+    /// lease was renewed.
     pub measured: Option<u64>,
-    /// Whether there is a value, and it is within the limit.
+    /// Whether the measured value is within the limit. A missing value does not meet any limit.
     pub is_met: bool,
-    /// The seed whose own value is worst for this limit. Of equally bad seeds it is the lowest.
+    /// The seed of the single run with the worst value for this limit, so that the user can replay
+    /// it. If several runs are equally bad, it is the lowest of their seeds.
     pub worst_seed: Option<u64>,
 }
 
@@ -35,7 +41,9 @@ impl ExpectationResult {
             && self.limit == other.limit
     }
 
-    /// Compares the results of two single runs. A run without a renewal has the worst margin.
+    /// Whether this run has done worse than the `other` run for the same limit. A run without a
+    /// renewal counts as having the worst margin. In a tie, the lower seed counts as worse, so the
+    /// order in which runs finish does not matter.
     pub(crate) fn is_worse_than(&self, other: &Self) -> bool {
         let order = match self.limit {
             Limit::AtLeast(_) => other.measured.cmp(&self.measured),
@@ -45,14 +53,15 @@ impl ExpectationResult {
     }
 }
 
-/// The values of one run that expectations can limit.
+/// The quantities that have a single value for a whole run. If a scenario limits a percentile of
+/// such a quantity, the percentile is taken over all runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunTotals {
-    /// Size of the stored batches, scaled to 24 hours.
+    /// The total size of the batches that the run has stored, extrapolated to 24 hours.
     pub bytes_per_day: u64,
-    /// See [`RunMetrics::holder_changes`].
+    /// How often a partition got an accepted lease on another node than before.
     pub holder_changes: u64,
-    /// See [`RunMetrics::expiries`].
+    /// How many leases lapsed, because their running holder got no renewal in time.
     pub expiries: u64,
 }
 
@@ -67,8 +76,9 @@ impl RunTotals {
     }
 }
 
-/// Evaluates each limit of valid expectations for the combined measures of some runs, and the
-/// totals of each of them.
+/// Returns one result for each limit of the expectations. `metrics` has the combined values of one
+/// or more runs, and `totals` has one entry for each of these runs. Panics if an expectation is
+/// invalid, which the validation of the scenario rules out.
 pub(crate) fn evaluate(
     expectations: &[Expectation],
     metrics: &RunMetrics,

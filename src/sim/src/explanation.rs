@@ -1,5 +1,10 @@
-//! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of
-//! one partition.
+//! Collects the story of a failed run for the report of `leasehold check`. Only the violation shows
+//! which partition is of interest. So the command then runs the same seed a second time, with an
+//! [`Explanation`] as the observer that follows this partition.
+//!
+//! The explanation lists the executed faults, the assumptions of the safety argument that they
+//! break, and a short timeline. The timeline shows what happened to the drivers and nodes, to the
+//! partition's stored lease, and to the guards that nodes gave for it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,38 +27,44 @@ use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
 use crate::transcript::{describe_guard, format_time};
 
-/// Number of entries of the timeline that are kept.
+/// The timeline keeps at most this many entries, and drops the oldest ones to make room.
 const MAX_ENTRIES: usize = 25;
 
-/// At least this much time before a violation counts as relevant to it.
-const MIN_RELEVANT: Duration = Duration::from_secs(10);
+/// The report of a violation suggests a command that prints a transcript. That transcript begins at
+/// least this long before the violation.
+const MIN_TRANSCRIPT_TIME: Duration = Duration::from_secs(10);
 
-/// Something that has happened.
+/// One line in the report of a violation: an executed fault, or an event of the timeline.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct TimelineEntry {
-    /// Simulated time since the start.
+    /// When the event happened, in simulated time since the start of the run.
     #[serde(rename = "elapsed_us", with = "as_micros")]
     pub elapsed: Duration,
-    /// What has happened.
+    /// The text of the line, such as "driver1 becomes active".
     pub text: String,
     #[serde(skip)]
     kind: EntryKind,
 }
 
+/// Marks the entries that repeat all the time, renewals and guards, so that a new one can replace
+/// its predecessor in the timeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EntryKind {
     Renewal,
-    /// The node with this index gives a guard with this token.
+    /// A node has given a guard. The fields are the index of the node and the fencing token.
     Guard(usize, HybridTimestamp),
     Other,
 }
 
-/// An observer that collects what explains a violation at the end of its run.
+/// An observer that collects the faults of a run and the last events before its violation, for the
+/// report of that violation.
 #[derive(Debug, Default)]
 pub struct Explanation {
-    /// The operations that were executed. One that repeats is listed once.
+    /// The faults and other operations that were executed, each with its time. An operation that
+    /// repeats is listed only at its first time.
     pub operations: Vec<TimelineEntry>,
-    /// The last events of the drivers and of the group. Of successive renewals it has the last.
+    /// The most recent events of the processes and of the chosen partition, oldest first. Of
+    /// several renewals in a row, only the last is kept.
     pub timeline: VecDeque<TimelineEntry>,
     group: Option<GroupId>,
     lease: Option<Lease>,
@@ -62,7 +73,8 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    /// Without a group, the timeline has only the events of the drivers.
+    /// Creates an explanation that follows the lease and the guards of the partition `group`. With
+    /// `None`, the timeline only has events such as takeovers, crashes and lost writes.
     pub fn new(group: Option<GroupId>) -> Self {
         Self {
             group,
@@ -70,36 +82,42 @@ impl Explanation {
         }
     }
 
-    /// The assumptions that the run has broken.
+    /// Returns a message about each assumption of the safety argument that the run has broken. If
+    /// there is one, the violation is not necessarily a bug.
     pub fn broken_assumptions(&self) -> Vec<String> {
         self.assumptions.broken()
     }
 
-    /// The last `count` entries of the timeline. The last two guards are always among them, because
-    /// a violation can be about a guard that was given long before it.
+    /// Returns a copy of the timeline that is shortened to `count` entries. The last two entries
+    /// about guards are always kept, even if that exceeds `count`, because a violation can be about
+    /// a guard that was given long before.
     pub fn last_entries(&self, count: usize) -> VecDeque<TimelineEntry> {
         let mut entries = self.timeline.clone();
         shorten(&mut entries, count);
         entries
     }
 
-    /// The simulated time from which a transcript shows what has led to a violation: it includes
-    /// the last two guards.
+    /// The time since the start of the run at which a transcript should begin, in order to show
+    /// what has led to the violation. That is 10 s before the violation, or earlier if needed to
+    /// include the last two guards.
     pub fn relevant_from(&self, violation: &Violation) -> Duration {
         let guards = self.last_entries(0);
-        let recent = violation.elapsed.saturating_sub(MIN_RELEVANT);
+        let recent = violation.elapsed.saturating_sub(MIN_TRANSCRIPT_TIME);
         guards
             .front()
             .map_or(recent, |guard| guard.elapsed.min(recent))
     }
 
     fn add(&mut self, cluster: &Cluster, text: String) {
-        self.add_kind(cluster, text, EntryKind::Other);
+        self.add_or_replace(cluster, text, EntryKind::Other);
     }
 
-    /// Adds an entry. It replaces one of its kind, if there have been only renewals and guards
-    /// since.
-    fn add_kind(&mut self, cluster: &Cluster, text: String, kind: EntryKind) {
+    /// Appends an entry to the timeline.
+    ///
+    /// Renewals and guards are so frequent that they would push out all other entries. So a renewal
+    /// replaces the previous renewal, and a guard replaces the previous guard with the same node
+    /// and token. An entry is never replaced once an event of kind `Other` has followed it.
+    fn add_or_replace(&mut self, cluster: &Cluster, text: String, kind: EntryKind) {
         let mut routine = self
             .timeline
             .iter()
@@ -116,7 +134,7 @@ impl Explanation {
     }
 }
 
-/// Removes the oldest entries above `count`, but not the last two guards.
+/// Removes the oldest entries until only `count` are left, but never removes the last two guards.
 fn shorten(entries: &mut VecDeque<TimelineEntry>, count: usize) {
     let is_guard = |entry: &TimelineEntry| matches!(entry.kind, EntryKind::Guard(..));
     while entries.len() > count {
@@ -206,7 +224,7 @@ impl Observer for Explanation {
         } else {
             EntryKind::Other
         };
-        self.add_kind(cluster, text, kind);
+        self.add_or_replace(cluster, text, kind);
     }
 
     fn send_requests(&mut self, cluster: &mut Cluster) {
@@ -217,7 +235,7 @@ impl Observer for Explanation {
                 cluster.name_of(Process::Node(node)),
                 describe_guard(guard)
             );
-            self.add_kind(
+            self.add_or_replace(
                 cluster,
                 text,
                 guard.map_or(EntryKind::Other, |guard| {

@@ -1,5 +1,6 @@
-//! [`GuardWatch`]: asks each node for a guard of one group, and finds the answers that have
-//! changed.
+//! Follows which nodes give guards for one partition, which shows who would really serve it. The
+//! transcript and the explanation of a violation ask every node after each event. That would print
+//! the same lines over and over, so [`GuardWatch`] returns only the answers that have changed.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +13,25 @@ use crate::cluster::serving::Guard;
 
 #[derive(Debug, Default)]
 pub(crate) struct GuardWatch {
-    /// The last answer of each node that gives guards.
-    answers: BTreeMap<usize, Answer>,
+    /// The most recent guard of each node, by the node's index. A node that refused the last
+    /// request has no entry.
+    answers: BTreeMap<usize, GuardSummary>,
 }
 
-/// What distinguishes guards for a reader.
+/// The parts of a guard that are compared to decide whether it deserves a new line in a transcript.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Answer {
+struct GuardSummary {
     token: HybridTimestamp,
-    /// The latest deadline with this token, rounded down to a millisecond. `None` if it has
-    /// passed.
+    /// The latest deadline among the node's guards with this token. It is rounded down to a
+    /// millisecond, so that tiny variations don't count as a change. `None` if the deadline of the
+    /// newest guard has already passed.
     deadline: Option<ClusterTime>,
 }
 
 impl GuardWatch {
-    /// The indexes of the nodes that answer otherwise than at the last call, each with its guard if
-    /// it gives one.
+    /// Asks every node for a guard for the partition. Returns the index of each node whose answer
+    /// has changed since the last call, with its guard, or with `None` if it has stopped giving
+    /// guards.
     pub(crate) fn changes(
         &mut self,
         cluster: &mut Cluster,
@@ -37,14 +41,14 @@ impl GuardWatch {
         for node in 0..cluster.nodes().len() {
             let guard = cluster.request(node, group);
             let new = guard.map(|guard| {
-                let same = self
+                let last_with_same_token = self
                     .answers
                     .get(&node)
                     .filter(|last| last.token == guard.token);
-                let latest = same
+                let latest = last_with_same_token
                     .and_then(|last| last.deadline)
                     .max(Some(guard.deadline.floor_millis()));
-                Answer {
+                GuardSummary {
                     token: guard.token,
                     deadline: latest.filter(|_| guard.deadline > cluster.now()),
                 }

@@ -1,13 +1,15 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
 //! instead.
 //!
-//! The simulator: runs the drivers and nodes of a scenario in simulated time, on a simulated
-//! network and a store in memory that can lose unsynced writes, and checks invariants after each
-//! event. The same seed gives the same run.
+//! The simulator runs the real drivers and nodes through the whole life of their leases, but in
+//! simulated time, on a simulated network, and with a store that can lose unsynced writes. It
+//! injects the faults of a scenario, and checks invariants after each event. The same seed always
+//! gives the same run, so each failure can be replayed. `leasehold check`, `plan` and `run` are
+//! built on this crate.
 //!
 //! Begin at [`Simulation`], which runs a [`cluster::Cluster`]. [`check::Invariant`] lists what is
-//! checked, and `check/fault_table.rs` with `check/budgets.rs` says for how long each fault may
-//! interrupt a partition.
+//! checked. `check/fault_table.rs` and `check/budgets.rs` say for how long each fault may leave a
+//! partition unserved.
 //!
 //! | module | |
 //! |---|---|

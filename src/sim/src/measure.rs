@@ -1,6 +1,13 @@
-//! [`RunMetrics`]: what a run measures: unavailability of groups, renewal margins, writes,
-//! messages, and the distribution of load. All times are simulated, so a seed gives the same values
-//! on every machine.
+//! Measures how well a simulated cluster has worked: for how long partitions were unserved, how
+//! close the renewals came to the expiration, how much was written, and how evenly the load was
+//! spread. A [`MetricsCollector`] observes a run and returns its [`RunMetrics`], which `leasehold
+//! check` prints and compares with the scenario's expectations. All times are simulated, so a seed
+//! gives the same values on every machine.
+//!
+//! Interruptions are measured in two ways. The *unserved time* of a partition is what a client
+//! would notice. A *lease gap* is the time in which the store has no valid accepted lease for the
+//! partition. After a crash of the holder, the unserved time begins at once, but the lease gap only
+//! when the lease expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,114 +35,138 @@ use crate::cluster::network::MessageCounts;
 use crate::observer::Observer;
 use crate::outages::{LONG, OutageComparison, OutageScore};
 
-/// The measured values of one run or of many.
+/// The measured values of one run, or of many runs together.
 ///
-/// A group is served while a running node has received its accepted lease, and that has not expired
-/// on the node's clock.
+/// A partition counts as served while a running node has received its accepted lease, and that
+/// lease has not expired on the node's clock.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunMetrics {
-    /// Duration of each time in which no node served a group: from the moment at which its last
-    /// server stopped until the next one serves, or until the end of the run. Planned moves do not
-    /// count.
+    /// The duration of each interruption of a partition, from the moment at which one node stopped
+    /// serving it until the next one began, or until the end of the run. Quick planned moves are
+    /// in `planned_moves` instead.
     pub unserved: Distribution,
-    /// Duration of each time without a server in a planned move of a lease. As for drivers, one
-    /// that takes more than a second is an outage instead.
+    /// For each planned move of a lease, such as a handover, how long the partition was unserved.
+    /// A move that takes more than a second counts in `unserved` instead, just as a driver would
+    /// record it as an outage.
     pub planned_moves: Distribution,
-    /// For each group that exists at the end, the sum of these times.
+    /// For each partition that exists at the end of the run, the sum of its interruptions in
+    /// `unserved`. That is zero for a partition that was never interrupted.
     pub unserved_per_group: Distribution,
-    /// Number of groups that no node served at the end of their run.
+    /// How many partitions were unserved when their run ended, including those that were never
+    /// served.
     pub unserved_at_end: u64,
-    /// Age of each group that no node had served at the end, if that is more than a lease
-    /// interval.
+    /// For each partition that no node has served during the whole run, how long the partition has
+    /// existed. Partitions that are at most one lease interval old are left out, because their
+    /// first lease could still be on its way.
     pub never_served: Distribution,
-    /// The tables and zones with groups that were not served all the time, by kind and id.
+    /// The interruptions of each table and distribution zone, by its kind and id. Those without
+    /// any interruption have no entry.
     pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
-    /// The outages, as `run` lists them: with the true times and partitions, and with the cause
-    /// that the driver has found. Empty for several runs.
+    /// The outages that have really happened. The simulator measures their times and partitions at
+    /// the nodes, and takes their causes from the driver's outage records. The list is empty if
+    /// the metrics combine several runs.
     pub outages: Vec<Outage>,
     /// Number of outages of more than a second, in all runs.
     pub long_outages: u64,
-    /// The drivers' own estimates of the outages, as a real cluster would list them. Empty for
-    /// several runs.
+    /// The outages as the drivers have recorded them, which is all that a real cluster could list.
+    /// The list is empty if the metrics combine several runs.
     pub recorded_outages: Vec<Outage>,
-    /// How well the recorded outages of all runs agree with what the nodes served.
+    /// How well the outages that the drivers have recorded agree with what the nodes really
+    /// served.
     pub outage_score: OutageScore,
-    /// Time from the creation of a group until a node serves it.
+    /// For each partition, the time from its creation until a node first served it.
     pub first_served: Distribution,
-    /// Time from the expiration or removal of an accepted lease until watchers receive the group's
-    /// next one. Shorter than the time without a server if the holder has failed.
+    /// The length of each period in which the store had no valid accepted lease for a partition.
+    /// Such a period begins when a lease expires or is removed, and ends when the store announces
+    /// the next one. After a crash of the holder, the partition is unserved for longer than this,
+    /// because the lease outlives the holder.
     pub lease_gaps: Distribution,
-    /// The [margin](leasehold_scenario::Scenario::margin) of each renewal. 0 if it is negative,
-    /// or if the renewal was missed.
+    /// The [margin](leasehold_scenario::Scenario::margin) of each renewal. A negative margin and a
+    /// missed renewal both count as 0.
     pub renewal_margins: Distribution,
-    /// Number of renewals before the expiration, but without a margin. A holder with a fast clock
-    /// may have stopped serving.
+    /// How many renewals were stored before the expiration, but so late that no margin was left. A
+    /// holder with a fast clock may already have stopped serving.
     pub close_renewals: u64,
-    /// Number of accepted leases that ended although they were not denied, and the holder was up
-    /// and expected their renewal.
+    /// How many accepted leases were replaced or removed in the store, although their holder was
+    /// up and they should have been renewed. Denied leases don't count.
     pub false_expiries: u64,
-    /// Number of times that the common expiration passed before a renewal was stored.
+    /// How often the expiration that most leases share passed before a renewal was stored. Each
+    /// time counts once, however many leases expired.
     pub missed_renewals: u64,
-    /// Number of groups that have a live voter at the end, but no majority. The simulation has no
-    /// consensus and serves them.
+    /// How many partitions have lost the majority of their replicas at the end of the run, but not
+    /// all of them. Only replicas that vote in the database's consensus protocol count. A real
+    /// database could not serve these partitions, but simulated nodes do, because consensus is not
+    /// simulated.
     pub without_majority: u64,
-    /// Largest number of nodes that were down at the same time. Maximum of all runs.
+    /// The largest number of nodes that were down at the same time. For several runs, it is the
+    /// highest value of any run.
     pub most_nodes_down: usize,
-    /// Number of times that a running node stopped serving a group because no renewal had arrived.
+    /// How many leases lapsed: their holder was running, but stopped serving because no renewal
+    /// had arrived.
     pub expiries: u64,
-    /// Number of accepted leases whose holder is another node than that of the group's previous
-    /// one.
+    /// How often a partition got an accepted lease on another node than before.
     pub holder_changes: u64,
     /// Number of requests to write a batch that the store executed, including repeated ones.
     pub write_requests: u64,
-    /// Number of batches that drivers stored.
+    /// How many batches the drivers have stored, as snapshots or as deltas.
     pub batches: u64,
-    /// Total size of their records, bytes.
+    /// The total size in bytes of the batches that the drivers have stored, without keys and size
+    /// records.
     pub written_bytes: u64,
-    /// Total size of the same batches in the naive format, bytes.
+    /// How many bytes the stored batches would have taken in the `naive` format, for comparison
+    /// with `written_bytes`.
     pub naive_bytes: u64,
-    /// Number of those batches from which the real nodes of the model would read wrong holders.
+    /// How many stored batches real Ignite nodes would decode with the wrong holders, which they
+    /// do if a batch has too many node ids. This is always 0 in the model `leasehold`.
     pub misread_batches: u64,
-    /// Time from the start of a run until the first such batch. Minimum of all runs.
+    /// The time from the start of a run until the first batch that counts in `misread_batches`.
+    /// For several runs, it is the shortest of these times.
     pub first_misread: Option<Duration>,
-    /// Number of writes that failed because another batch had been stored.
+    /// How often the store refused a driver's batch, because another batch had been stored first.
     pub conflicts: u64,
-    /// Number of writes with an unknown outcome.
+    /// How often a driver could not tell whether its batch was stored, for example after a
+    /// time-out.
     pub unknown_outcomes: u64,
-    /// Number of writes that the store rejected because it was full or unreachable.
+    /// How often a driver's write failed because the store was full or unreachable, or because the
+    /// batch was too large.
     pub failed_writes: u64,
-    /// Number of leases that began to move for balance or a drain.
+    /// How many leases the driver began to move in order to balance the nodes, or to drain one.
     pub moved_leases: u64,
-    /// Number of operations that were refused, such as the removal of the last node.
+    /// How many operations of the scenario the cluster refused to carry out, such as the removal
+    /// of its last node.
     pub refusals: u64,
-    /// The first of them, with the reason.
+    /// The error message for the first operation of the scenario that the cluster refused to carry
+    /// out. `None` if it refused none.
     pub first_refusal: Option<String>,
-    /// Number of client requests to groups that no node served.
+    /// How many requests of the simulated clients failed, because no node served them.
     pub unserved_requests: u64,
-    /// Load of the busiest node in a window, percent of the average. Maximum of all windows.
+    /// The load of the busiest node, in percent of the average load of a node. Load is measured
+    /// over short periods, called windows, and this is the highest value of any window.
     pub busiest_percent: u64,
-    /// Load of the busiest node in the last window of a run, percent of the average. Maximum of
-    /// all runs.
+    /// The load of the busiest node in the last measuring period of a run, in percent of the
+    /// average load of a node. For several runs, it is the highest value.
     pub busiest_at_end: u64,
-    /// Messages between the processes.
+    /// Counts the messages on the simulated network between drivers, nodes and the store.
     pub traffic: MessageCounts,
 }
 
-/// How a table or zone was affected. With several runs, each value is the maximum.
+/// How the interruptions of a run have affected one table or distribution zone. For several runs,
+/// each field has the highest value of any run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ObjectOutage {
-    /// Number of its partitions; 0 if it was dropped.
+    /// How many partitions the table or zone has at the end of the run. 0 if it was dropped.
     pub partitions: u32,
-    /// Number of those that were not served for some time.
+    /// How many of the partitions were interrupted at least once.
     pub affected: u32,
-    /// Number of those that were not served at the end.
+    /// How many of the interrupted partitions were still unserved at the end of the run.
     pub unserved_at_end: u32,
-    /// The longest time without a server of one of them.
+    /// The longest single interruption of any of the partitions.
     pub longest: Duration,
 }
 
 impl RunMetrics {
-    /// Adds the values of other runs. The order of additions does not matter.
+    /// Adds the values of other runs, except for their lists of outages. The order of the additions
+    /// only matters for `first_refusal`.
     pub fn add(&mut self, other: &Self) {
         self.unserved.add(&other.unserved);
         self.planned_moves.add(&other.planned_moves);
@@ -187,7 +218,8 @@ impl RunMetrics {
     }
 }
 
-/// An observer that measures a run.
+/// An observer that measures a run. Pass it to each step of the simulation, and then call
+/// [`finish`](Self::finish) to get the [`RunMetrics`].
 ///
 /// # Examples
 ///
@@ -211,23 +243,28 @@ impl RunMetrics {
 #[derive(Debug, Default)]
 pub struct MetricsCollector {
     metrics: RunMetrics,
-    /// Number of times that each operation was executed.
+    /// How often each kind of fault or other operation was executed.
     pub(crate) operations: BTreeMap<Action, u64>,
-    /// Total time without a server of each group that was not served all the time.
+    /// The sum of the interruptions of each partition so far. A partition that was never
+    /// interrupted has no entry.
     unserved_per_group: GroupMap<Duration>,
     lease_gaps: LeaseGaps,
     outages: OutageComparison,
-    /// The last holder of each group that is between two accepted leases.
+    /// For each partition whose accepted lease has ended, the node that held it. It is compared
+    /// with the holder of the next accepted lease, to count the changes of holders.
     previous_holders: GroupMap<NodeName>,
-    /// The last common expiration that has passed without a renewal.
+    /// The common expiration of the leases when it last passed without a renewal. It is remembered
+    /// so that the same missed renewal is not counted twice.
     missed_expiration: Option<HybridTimestamp>,
     load_window: LoadWindow,
-    /// Size in the naive format of the batch that the store is writing.
+    /// The size that the batch of the current write request would have in the `naive` format. It
+    /// is added to the metrics if the reply shows that the batch was stored.
     naive_bytes: u64,
 }
 
 impl MetricsCollector {
-    /// Returns the metrics at the end of a run.
+    /// Ends the measurement and returns the metrics. Interruptions that are still going on count up
+    /// to the cluster's current time.
     pub fn finish(mut self, cluster: &Cluster) -> RunMetrics {
         self.finish_unserved(cluster);
         self.count_missed_renewal(cluster, &watched_leases(cluster));
@@ -248,7 +285,8 @@ impl MetricsCollector {
         self.metrics
     }
 
-    /// Records the groups that are not served at the end, and the totals of all groups.
+    /// Records the interruptions that are still going on at the end of the run, and then the total
+    /// unserved time of each partition.
     fn finish_unserved(&mut self, cluster: &Cluster) {
         let lease_interval = cluster.scenario().timings.lease_interval;
         for (group, unserved) in cluster.serving().unserved() {
@@ -272,7 +310,8 @@ impl MetricsCollector {
         }
     }
 
-    /// Records a time in which no node served a group. Returns the entry of its table or zone.
+    /// Records one interruption of a partition. Returns the entry of the partition's table or zone
+    /// in `object_outages`.
     fn record_unserved(&mut self, group: GroupId, duration: Duration) -> &mut ObjectOutage {
         self.metrics.unserved.record(duration);
         let outage = self
@@ -288,7 +327,8 @@ impl MetricsCollector {
         outage
     }
 
-    /// Counts a missed renewal if the common expiration has passed for a lease of a live holder.
+    /// Counts a missed renewal if the expiration that most leases of `batch` share has passed, and
+    /// at least one of these leases should have been renewed for a running holder.
     fn count_missed_renewal(&mut self, cluster: &Cluster, batch: &LeaseBatch) {
         let common = batch.common_expiration();
         if common.time() > cluster.now() || self.missed_expiration.replace(common) == Some(common) {
@@ -319,13 +359,15 @@ impl MetricsCollector {
         }
     }
 
-    /// The store sends a batch to watchers.
+    /// Measures a new batch at the moment at which the store sends it to its watchers: the margin
+    /// of the renewal, the changes of holders, and the leases that have ended.
     fn on_watched_batch(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         let previous = watched_leases(cluster);
         let now = cluster.now();
         self.lease_gaps
             .on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
-        // Expired leases are not renewed. They count as gaps.
+        // Record a margin only if this batch renews leases that have not expired yet. A renewal
+        // that comes too late is counted by `count_missed_renewal` instead.
         let replaced = earliest_prolonged_expiration(&previous, &update.batch);
         let left = replaced.map_or(Duration::ZERO, |replaced| replaced.time() - now);
         if !left.is_zero() {
@@ -354,13 +396,15 @@ impl MetricsCollector {
     }
 }
 
-/// Whether the holder of a group's lease is up, and the lease does not end as planned.
+/// Whether a lease should be renewed: its holder is still running with the same id, and nothing is
+/// meant to end the lease, such as a graceful stop.
 fn expects_renewal(cluster: &Cluster, (id, name): (NodeId, &NodeName), group: GroupId) -> bool {
     let node = cluster.node(name).filter(|node| node.id() == Some(id));
     node.is_some_and(|node| node.expects_renewal(group, cluster.catalog()))
 }
 
-/// The leases that the store has sent to watchers last.
+/// The newest batch that the store has sent to its watchers, or an empty batch if there is none
+/// yet.
 fn watched_leases(cluster: &Cluster) -> LeaseBatch {
     let watched = cluster.watched_batch();
     watched.map_or_else(LeaseBatch::default, |watched| watched.update.batch.clone())
@@ -391,14 +435,14 @@ impl Observer for MetricsCollector {
         else {
             return;
         };
-        let record = match delta_log.delta_index() {
+        let stored = match delta_log.delta_index() {
             0 => store.get(BATCH_KEY, None),
             index => store.get(&delta_key(index), None),
         };
-        let record = record.ok().flatten();
-        let record = record.filter(|record| record.mod_revision == *revision);
+        let entry = stored.ok().flatten();
+        let entry = entry.filter(|entry| entry.mod_revision == *revision);
         self.metrics.batches += 1;
-        self.metrics.written_bytes += record.map_or(0, |record| record.value.len() as u64);
+        self.metrics.written_bytes += entry.map_or(0, |entry| entry.value.len() as u64);
         self.metrics.naive_bytes += self.naive_bytes;
         if cluster.scenario().rules().misreads(delta_log.batch()) {
             self.metrics.misread_batches += 1;
@@ -429,7 +473,9 @@ impl Observer for MetricsCollector {
                 let down = cluster.nodes().iter().filter(|node| node.id().is_none());
                 metrics.most_nodes_down = metrics.most_nodes_down.max(down.count());
             }
-            // A swarm draws such operations on purpose.
+            // In a swarm, random operations are often impossible, such as removing the last node,
+            // so refusals are not worth reporting. `crash_at_heal` is only used here to recognise a
+            // swarm, which sets that flag.
             ClusterEvent::OperationRefused(reason) if !cluster.scenario().crash_at_heal => {
                 metrics.refusals += 1;
                 metrics.first_refusal.get_or_insert_with(|| reason.clone());
@@ -455,15 +501,18 @@ impl Observer for MetricsCollector {
     }
 }
 
-/// Measures the time from the end of each lease until the group's next one.
+/// Measures *lease gaps*: the times from the end of an accepted lease until the store has the next
+/// valid one for the same partition.
 #[derive(Debug, Default)]
 struct LeaseGaps {
-    /// Groups whose accepted lease has ended, and when.
+    /// The partitions that have no valid accepted lease at the moment, each with the time at which
+    /// its last one ended.
     ended_at: GroupMap<ClusterTime>,
 }
 
 impl LeaseGaps {
-    /// The store sends a batch to watchers after `previous`.
+    /// Handles a new batch of the store. `previous` is the batch before it. For each partition that
+    /// has a valid accepted lease again, records in `gaps` for how long it had none.
     fn on_watched_batch(
         &mut self,
         previous: &LeaseBatch,
@@ -479,7 +528,9 @@ impl LeaseGaps {
                 self.ended_at.get_or_insert_with(old.group, || now);
             }
         }
-        // A driver with a slow clock may prolong leases that have expired in true time.
+        // A partition can regain a valid lease without appearing in `update.changes`, which does
+        // not list renewals: a driver with a slow clock can renew a lease that has already expired.
+        // So look up each partition without a lease in the new batch.
         let batch = &update.batch;
         self.ended_at.retain(|group, ended_at| {
             let accepted = batch.get(*group).filter(|row| row.is_accepted());
@@ -492,7 +543,8 @@ impl LeaseGaps {
         });
     }
 
-    /// Records the groups whose lease has expired, and when.
+    /// Remembers the expiration of each accepted lease in `batch` that has expired by `now`, as the
+    /// time from which its partition has no lease.
     fn expire_leases(&mut self, batch: &LeaseBatch, now: ClusterTime) {
         for row in batch.accepted_expiring(|expiration| expiration.time() <= now) {
             let expiration = row.expiration(batch.common_expiration()).time();
@@ -501,17 +553,21 @@ impl LeaseGaps {
     }
 }
 
-/// Measures how evenly the load of a window is distributed over the nodes.
+/// Measures how evenly the load is spread over the nodes. Nodes report their load for numbered
+/// periods, called windows, and this type collects the reports of one window at a time.
 #[derive(Debug, Default)]
 struct LoadWindow {
     window: u64,
     loads: BTreeMap<NodeName, u64>,
-    /// The nodes that could take leases when they reported. They have to share the whole load.
-    takers: BTreeSet<NodeName>,
+    /// The nodes that could take leases when they reported. The average load is computed over
+    /// these nodes only, because a node that is draining, for example, is not meant to have a
+    /// share.
+    eligible_nodes: BTreeSet<NodeName>,
 }
 
 impl LoadWindow {
-    /// Adds a node's report. All reports of a window arrive before those of the next.
+    /// Adds a node's load report. All reports for one measuring period (window) arrive before those
+    /// for the next, so a new window number ends the current window.
     fn record(&mut self, cluster: &Cluster, report: &LoadReport, metrics: &mut RunMetrics) {
         if report.window != self.window {
             self.finish(metrics);
@@ -519,25 +575,26 @@ impl LoadWindow {
         }
         self.loads.insert(report.node.name.clone(), report.total());
         if cluster.can_take_leases(&report.node.name) {
-            self.takers.insert(report.node.name.clone());
+            self.eligible_nodes.insert(report.node.name.clone());
         }
     }
 
-    /// Ends the current window.
+    /// Records how much busier than the average the busiest node was in the current window, and
+    /// clears the reports for the next window.
     fn finish(&mut self, metrics: &mut RunMetrics) {
         let loads = std::mem::take(&mut self.loads);
-        let takers = std::mem::take(&mut self.takers);
+        let eligible_nodes = std::mem::take(&mut self.eligible_nodes);
         let total: u64 = loads.values().sum();
         let max = loads.values().max();
-        if let Some(max) = max.filter(|_| total > 0 && !takers.is_empty()) {
-            let percent = max * 100 * takers.len() as u64 / total;
+        if let Some(max) = max.filter(|_| total > 0 && !eligible_nodes.is_empty()) {
+            let percent = max * 100 * eligible_nodes.len() as u64 / total;
             metrics.busiest_percent = metrics.busiest_percent.max(percent);
             metrics.busiest_at_end = percent;
         }
     }
 }
 
-/// Precision of a [`Distribution`], in decimal digits.
+/// Three digits give a [`Distribution`] a precision of 0.1%. More digits would need more memory.
 const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// A histogram of durations, each stored in whole microseconds and with a precision of 0.1%.
@@ -562,7 +619,7 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    /// Adds a value.
+    /// Adds one duration to the histogram. Fractions of a microsecond are dropped.
     #[expect(
         clippy::expect_used,
         reason = "a histogram with a valid precision grows as needed"
@@ -584,7 +641,7 @@ impl Distribution {
         }
     }
 
-    /// Number of values.
+    /// How many durations were recorded, including those that came from other distributions.
     pub fn count(&self) -> u64 {
         self.values.as_ref().map_or(0, Histogram::len)
     }
@@ -648,7 +705,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends leases to watchers after `previous`, which it replaces.
+    /// Gives `lease_gaps` a batch of these leases, as if the store had sent it after `previous`.
+    /// The new batch then becomes `previous`.
     fn send_batch(
         lease_gaps: &mut LeaseGaps,
         previous: &mut LeaseBatch,

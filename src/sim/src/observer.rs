@@ -1,4 +1,7 @@
-//! [`Observer`]: receives every event of a simulation without influencing it.
+//! The interface through which the checker, the metrics and the transcript follow a simulation.
+//! [`Simulation`](crate::Simulation) calls each [`Observer`] before and after every event, and at
+//! every access to the store. An observer must not influence the run, so that a seed gives the same
+//! events whoever is observing.
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
@@ -10,11 +13,12 @@ use leasehold_sketch::statistics::KeySnapshot;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 
-/// Receives the events of a [`Simulation`](crate::Simulation): a
-/// [`MetricsCollector`](crate::measure::MetricsCollector), a [`Checker`](crate::check::Checker), or
-/// `()` for none.
+/// Receives the events of a [`Simulation`](crate::Simulation). Pass a
+/// [`MetricsCollector`](crate::measure::MetricsCollector) to measure a run, a
+/// [`Checker`](crate::check::Checker) to verify it, or `()` if you need neither.
 pub trait Observer {
-    /// A process is about to handle an event.
+    /// Called just before the cluster handles an event, so `cluster` still has the state from
+    /// before the event.
     #[doc(hidden)]
     fn before_event(&mut self, _cluster: &Cluster, _event: &Event) {}
 
@@ -26,11 +30,13 @@ pub trait Observer {
     #[doc(hidden)]
     fn on_reply(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, _reply: &StoreReply) {}
 
-    /// A batch was written. The store has not synced it yet.
+    /// Called when a batch was written to the store. The batch is not durable yet, so a crash of
+    /// the store can still lose it.
     #[doc(hidden)]
     fn on_stored(&mut self, _cluster: &Cluster, _update: &LeaseUpdate) {}
 
-    /// A writer other than the drivers has stored a batch.
+    /// Called when the fault `concurrent-write` has stored a batch. That fault imitates a foreign
+    /// program that writes to the store without the drivers' knowledge.
     #[doc(hidden)]
     fn on_concurrent_write(
         &mut self,
@@ -40,7 +46,8 @@ pub trait Observer {
     ) {
     }
 
-    /// The store has a new revision. The event has the changes of all keys.
+    /// Called for each new revision of the store. `_event` lists every key that the revision has
+    /// changed, whether it holds leases or anything else.
     #[doc(hidden)]
     fn on_revision(&mut self, _cluster: &Cluster, _event: &WatchEvent) {}
 
@@ -52,32 +59,39 @@ pub trait Observer {
     #[doc(hidden)]
     fn on_store_crash(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, _kept: Revision) {}
 
-    /// The store has lost acknowledged writes: it was restored from a backup, or keys were deleted.
+    /// The store has lost writes that it had acknowledged: it was restored from a backup, or keys
+    /// were deleted or damaged.
     #[doc(hidden)]
     fn on_writes_lost(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
 
-    /// These keys were deleted or damaged. It follows [`on_writes_lost`](Self::on_writes_lost).
+    /// A fault has deleted or damaged the given keys. This is called right after
+    /// [`on_writes_lost`](Self::on_writes_lost).
     #[doc(hidden)]
     fn on_values_lost(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, _keys: &[Bytes]) {}
 
-    /// An event of the watch could not be decoded, and the stored batch was read instead.
+    /// Called if the store's notification of a new batch could not be decoded, for example because
+    /// a fault has damaged it. The simulator has then read the leases directly from the store.
     #[doc(hidden)]
     fn on_decode_error(&mut self, _cluster: &Cluster, _reason: &RecordError) {}
 
-    /// A node has completed the key statistics of a window.
+    /// A node has reported its key statistics for one window, the period over which load is
+    /// measured.
     #[doc(hidden)]
     fn on_key_snapshot(&mut self, _cluster: &Cluster, _snapshot: &KeySnapshot) {}
 
-    /// The cluster has reported an event.
+    /// Called for each notable thing that happens in the cluster, such as a takeover, a crash or an
+    /// outage.
     #[doc(hidden)]
     fn on_cluster_event(&mut self, _cluster: &Cluster, _event: &ClusterEvent) {}
 
-    /// An event was handled, and clients may send requests to the nodes.
+    /// Called after each event, so that the observer can act as a client and ask nodes for guards.
+    /// These requests have no effect on later events.
     #[doc(hidden)]
     fn send_requests(&mut self, _cluster: &mut Cluster) {}
 
-    /// An event was handled, and its outputs were processed. Also called for an event that waits
-    /// for a paused process, or that was dropped because its process has restarted.
+    /// Called at the end of each step of the simulation, when the step's event and its immediate
+    /// effects have been handled. It is also called after a step that did nothing, because the
+    /// event was for a process that is paused or has restarted.
     fn after_step(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
 }
 

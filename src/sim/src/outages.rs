@@ -1,9 +1,11 @@
-//! [`OutageScore`]: compares the outages that drivers have recorded with what the nodes really
-//! served.
+//! Scores the drivers' outage log against what the nodes really served. The `MetricsCollector` does
+//! this for each run, and `leasehold check` prints the resulting [`OutageScore`].
 //!
-//! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both,
-//! so it can judge whether an outage was recorded and, in a run with a single fault, whether its
-//! cause fits that fault.
+//! A *recorded* outage is one that a driver has found, with no more information than it would have
+//! in a real cluster. A *measured* outage is one that has really happened (see
+//! `cluster/outages.rs`). The simulator also knows the injected faults. So it can judge whether
+//! each outage was recorded and, in a run with a single fault, whether the recorded cause fits that
+//! fault.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,30 +19,35 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::process::SimulatedDriver;
 
-/// An outage counts as long if it has lasted for more than this time.
+/// An outage counts as long if it lasts for more than this time. The score only expects drivers to
+/// record the long ones.
 pub(crate) const LONG: Duration = Duration::from_secs(1);
 
-/// How well the recorded outages of one run or of many agree with the truth.
+/// How well the outages that the drivers have recorded agree with those that really happened, in
+/// one run or in many.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OutageScore {
-    /// Number of measured outages of more than a second. An outage that is still going on counts
-    /// only if a driver has had the time to record it.
+    /// How many outages of more than a second have really happened. One that is still going on at
+    /// the end counts only if a driver has had enough time to record it.
     pub long_periods: u64,
-    /// Number of those that a recorded outage overlaps.
+    /// How many of the real outages in `long_periods` overlap an outage that a driver has
+    /// recorded.
     pub listed: u64,
-    /// Number of recorded outages.
+    /// How many outages the drivers have recorded, whether they really happened or not.
     pub recorded: u64,
-    /// Number of those during which all groups were served.
+    /// How many recorded outages are false alarms, because all partitions were served at that
+    /// time.
     pub spurious: u64,
-    /// Number of those that ended before the first operation of their run.
+    /// How many recorded outages no fault can explain, because they ended before the first
+    /// operation of the scenario, or because the run had no operation.
     pub without_operation: u64,
-    /// For runs with a single operation: the number of long periods by that operation and by the
-    /// recorded cause. The cause is `None` if the period is not listed.
+    /// Counts the real outages of more than a second by the fault that was injected and the cause
+    /// that the driver has recorded. The cause is `None` if the driver has missed the outage. Only
+    /// runs with a single operation count, because only there the true cause is certain.
     pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
 }
 
 impl OutageScore {
-    /// Adds the values of other runs.
     pub(crate) fn add(&mut self, other: &Self) {
         self.long_periods += other.long_periods;
         self.listed += other.listed;
@@ -52,8 +59,8 @@ impl OutageScore {
         }
     }
 
-    /// The number of listed periods in [`causes`](Self::causes), and the number of those whose
-    /// cause fits the operation.
+    /// Returns how many of the outages in [`causes`](Self::causes) a driver has recorded, and for
+    /// how many of these the recorded cause fits the injected fault.
     pub fn fitting(&self) -> (u64, u64) {
         let listed = self
             .causes
@@ -68,14 +75,17 @@ impl OutageScore {
     }
 }
 
-/// Whether an operation explains an outage with this cause.
+/// Whether `cause` is a correct diagnosis for an outage that the fault `action` has led to. A
+/// driver only sees symptoms, and different faults can look alike, so several diagnoses count as
+/// correct for most faults.
 pub fn fits(action: Action, cause: OutageCause) -> bool {
     use Action::*;
     use OutageCause::*;
     let causes: &[_] = match action {
         CrashNode => &[NodeLost, NoReplica],
         RestartNode | RestartStorm => &[NodeLost, NodeRestarted, NoReplica],
-        // Without handovers, each node crashes.
+        // The causes of a crash fit too: in a model without handovers, a rolling restart simply
+        // crashes each node in turn.
         RollingRestart => &[NodeStopped, NodeLost, NodeRestarted, NoReplica],
         Upgrade => &[NodeStopped, NodeLost, NodeRestarted, NoReplica, NoDriver],
         StopNode => &[NodeStopped, NoReplica],
@@ -84,7 +94,8 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         LeaveNode => &[NodeLost, NoReplica],
         SlowNode => &[NodeStalled, NodeLost, NoReplica],
         LagWatch | CutWatch => &[NodeStalled],
-        // A fault of links affects a node, a driver or the store.
+        // Depending on the link that it hits, a network fault looks like a failure of a node, of
+        // the store or of the driver.
         Cut | Partition | Drop | Reorder | SlowLink | Clog | CorruptPackets => &[
             NodeLost,
             NodeStalled,
@@ -96,7 +107,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         ],
         Action::WrongClock | StepClock | DriftClock => &[OutageCause::WrongClock],
         SlowStore => &[StoreSlow, StoreUnavailable],
-        // A driver can't tell a store that is away for some seconds from a slow one.
+        // A driver can't tell a store that is down for a few seconds from a slow one.
         CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => {
             &[StoreUnavailable, StoreSlow]
         }
@@ -106,7 +117,8 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         DeleteKeys => &[StoreLostWrites],
         DamageKey => &[StoreLostWrites, NoDriver],
         CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
-        // The clock of a frozen driver is behind afterwards.
+        // After its machine was frozen, a driver finds that its clock is behind. So `WrongClock` is
+        // a fair diagnosis too.
         FreezeDriver => &[NoDriver, OutageCause::WrongClock],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
@@ -116,15 +128,18 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
     causes.contains(&cause)
 }
 
-/// Collects the recorded and the true outages of a run.
+/// Collects the outages that the drivers record and those that really happen during a run, each by
+/// its number, so that they can be compared at the end.
 #[derive(Debug, Default)]
 pub(crate) struct OutageComparison {
     recorded: BTreeMap<u64, Outage>,
     measured: BTreeMap<u64, Outage>,
-    /// The times in which any group was not served. Unlike the measured outages, they include
-    /// planned moves and the wait for a group's first server, which a driver may also record.
+    /// The periods in which any partition was unserved, including planned moves and the time
+    /// before a partition's first lease, which are not in `measured`. An outage that a driver
+    /// records during such a period does not count as a false alarm.
     unserved: Vec<Period>,
-    /// The driver that has become active last. A replaced one can't store what it finds.
+    /// The index of the driver that became active most recently. Ongoing outages that other
+    /// drivers report are ignored, because a replaced driver can't store them.
     active_driver: usize,
     operations: Option<ExecutedOperations>,
 }
@@ -132,7 +147,7 @@ pub(crate) struct OutageComparison {
 #[derive(Clone, Copy, Debug)]
 struct Period {
     from: ClusterTime,
-    /// `None` while it lasts.
+    /// `None` if the period has not ended yet.
     to: Option<ClusterTime>,
 }
 
@@ -145,7 +160,8 @@ impl Period {
     }
 }
 
-/// The operations of a run.
+/// The first operation (a fault or an operator's action) that a run has executed, and the number of
+/// all executed operations.
 #[derive(Clone, Copy, Debug)]
 struct ExecutedOperations {
     first_action: Action,
@@ -168,7 +184,9 @@ impl OutageComparison {
                 }));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
-                // The driver reports the open outages that are stored.
+                // Forget the ongoing outages that the previous driver has reported, because it may
+                // have failed before storing them. The new driver will report again those that it
+                // finds in the store.
                 self.recorded.retain(|_, outage| outage.to.is_some());
                 self.active_driver = *index;
             }
@@ -179,7 +197,8 @@ impl OutageComparison {
                     .insert(record.outage.number, record.outage.clone());
             }
             ClusterEvent::OperationExecuted(operation) => {
-                // A driver that runs on a node fails with it.
+                // In the model `ignite-3`, each driver runs on a node. A fault of the driver hits
+                // that node too, so it counts as a fault of the node.
                 let action = match (
                     operation.action,
                     cluster.scenario().world_rules().store_runs_on_nodes,
@@ -199,12 +218,13 @@ impl OutageComparison {
         }
     }
 
-    /// The measured outages, ascending by number.
+    /// The outages that have really happened, ordered by their numbers.
     pub(crate) fn measured(&self) -> Vec<Outage> {
         self.measured.values().cloned().collect()
     }
 
-    /// The recorded outages, and their score.
+    /// Compares the recorded outages with the real ones at the end of a run. Returns the outages
+    /// that the drivers have recorded, and their score.
     pub(crate) fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
         let scenario = cluster.scenario();
         let now = cluster.now().floor_millis();
@@ -216,7 +236,8 @@ impl OutageComparison {
             Some(_) => outage.duration(now) > LONG,
             None => has_active_driver && outage.duration(now) > detection.max(LONG),
         };
-        // Drivers read the times on their own clocks.
+        // A recorded outage has times of the driver's clock, so extend it by the maximum skew at
+        // both ends before comparing it with true times.
         let skew = scenario.timings.max_skew;
         let overlap = |outage: &Outage, period: &Period| {
             let to = outage.to.unwrap_or(ClusterTime::MAX) + skew;
@@ -239,7 +260,9 @@ impl OutageComparison {
             let cause = overlaps.max().map(|(_, cause)| cause);
             score.long_periods += 1;
             score.listed += u64::from(cause.is_some());
-            // A process can crash when the faults end, which is a second cause.
+            // The true cause is only certain if the run has executed exactly one operation. A swarm
+            // can inject one more crash at `heal`, which is not counted as an operation, so leave
+            // out the outages that begin at or after `heal`.
             if let Some(ExecutedOperations {
                 first_action: action,
                 count: 1,
@@ -252,7 +275,8 @@ impl OutageComparison {
                 *score.causes.entry((action, cause)).or_default() += 1;
             }
         }
-        // A process can crash when the faults end, without an operation.
+        // Find the time of the first fault. In a run without operations, that is `heal`, because a
+        // swarm can still crash a process at that moment.
         let healed_at = cluster.healed_at().map(ClusterTime::floor_millis);
         let first_operation = self
             .operations

@@ -1,12 +1,15 @@
-//! [`shrink`]: shortens a schedule of faults as long as it still violates the same invariant.
+//! Reduces a failed run to the few faults that matter. A random scenario has many faults, most of
+//! which have nothing to do with the violation. `leasehold check` calls [`shrink`], which tries
+//! simpler versions of the scenario (*candidates*), and keeps each one that still violates the same
+//! invariant. The *schedule* is the scenario's list of faults and other operations.
 //!
-//! This is delta debugging: Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
-//! Input" (2002). All candidates have the seed of the violation, so one number names the violation,
-//! its file and its replay.
+//! This is delta debugging: see Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
+//! Input" (2002). All candidates use the seed of the failed run, so that one number identifies the
+//! violation, its saved file and its replay.
 //!
-//! The short schedule keeps each [assumption](crate::assumptions) that the original one has kept.
-//! Otherwise a bug could be reported as the result of a forbidden fault, such as a restore that was
-//! shortened too far.
+//! A candidate must keep each [assumption](crate::assumptions) of the safety argument that the
+//! original scenario has kept. Otherwise a real bug could be reported as the result of a forbidden
+//! fault, such as a restore whose downtime was shortened too far.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,25 +21,30 @@ use crate::assumptions::Assumptions;
 use crate::campaign::{RunResult, StoreFactory, run, run_duration};
 use crate::check::{Invariant, Violation};
 
-/// A candidate runs this much longer than the best schedule needed for its violation.
+/// Removing a fault can delay the violation. So each attempt with a simplified scenario runs this
+/// long beyond the time at which the violation has happened so far.
 const EXTRA_DURATION: Duration = Duration::from_secs(30);
 
-/// Maximum number of events to simulate: a few minutes of computing time.
+/// The search stops when its runs have simulated this many events in total, which takes a few
+/// minutes of computing time.
 const MAX_EVENTS: u64 = 200_000_000;
 
-/// The shortest schedule found.
+/// The simplest scenario that [`shrink`] has found to violate the same invariant as the original
+/// one.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ShrinkResult {
-    /// The schedule, with the duration that leads to the violation.
+    /// The simplified scenario. Its duration is cut so that it ends within a second after the
+    /// violation.
     pub scenario: Scenario,
-    /// The result of its run.
+    /// The result of running the simplified scenario, which includes the violation.
     pub outcome: RunResult,
-    /// Number of runs that the search took.
+    /// How many simplified scenarios the search has run, including those that it rejected.
     pub runs: u32,
 }
 
-/// Shortens the schedule of a scenario in at most `max_runs` runs and until `stop` is set. `None`
-/// if the scenario violates nothing or no store can be created.
+/// Removes and simplifies the faults of a scenario for as long as it still violates the same
+/// invariant. The search ends early after `max_runs` runs, or when `stop` is set. Returns `None` if
+/// the scenario violates nothing, or if no store can be created.
 pub fn shrink(
     scenario: &Scenario,
     store_factory: StoreFactory,
@@ -77,6 +85,7 @@ pub fn shrink(
     })
 }
 
+/// The state of the search. `best` is the simplest scenario so far that violates `invariant`.
 struct Search<'a> {
     store_factory: StoreFactory,
     stop: &'a AtomicBool,
@@ -84,15 +93,17 @@ struct Search<'a> {
     runs: u32,
     max_runs: u32,
     invariant: Invariant,
-    /// The assumptions of the best run.
+    /// The assumptions of the safety argument, such as "clocks agree", that the run of `best` has
+    /// broken. A simpler scenario is rejected if it breaks any others.
     assumptions: Assumptions,
-    /// Simulated time from the start of the best run to its violation.
+    /// The simulated time from the start of the run of `best` to its violation.
     violation_time: Duration,
-    /// The duration of the first run. Some checks run at the end, so without this limit each
-    /// candidate would be longer.
+    /// The duration of the original scenario. No simplified scenario runs for longer. Some
+    /// violations are only found when a run ends, so without this limit each successful attempt
+    /// would make the scenario longer by [`EXTRA_DURATION`].
     max_duration: Duration,
     best: Scenario,
-    /// The result of the best run.
+    /// The result of running `best`.
     outcome: RunResult,
 }
 
@@ -104,7 +115,8 @@ impl Search<'_> {
 
     fn set_best(&mut self, mut scenario: Scenario, outcome: RunResult, violation: &Violation) {
         self.violation_time = violation.elapsed;
-        // Whole seconds are easier to read in a scenario file.
+        // End the scenario at the next whole second after the violation, because a round duration
+        // is easier to read in the saved file.
         let end =
             Duration::from_secs(self.violation_time.as_secs() + 1).min(run_duration(&scenario));
         scenario.duration = Some(end);
@@ -113,8 +125,8 @@ impl Search<'_> {
         self.outcome = outcome;
     }
 
-    /// Runs a candidate. If it violates the same invariant and breaks no further assumption, it
-    /// becomes the best schedule, and the result is true.
+    /// Runs a simplified scenario. It replaces `best`, and the result is true, if it violates the
+    /// same invariant and keeps each assumption of the safety argument that `best` has kept.
     fn try_candidate(&mut self, mut candidate: Scenario) -> bool {
         if candidate.validate().is_err() || self.is_over() {
             return false;
@@ -126,7 +138,10 @@ impl Search<'_> {
             return false;
         };
         self.events += outcome.events;
-        if !assumptions.keeps_those_of(&self.assumptions) {
+        // Simplifying has created a fault under which leasehold promises no safety, such as a
+        // restore with too short a downtime. A violation would then not show the original bug. See
+        // the test `shrinking_keeps_the_assumptions_of_the_schedule`.
+        if !assumptions.breaks_no_more_than(&self.assumptions) {
             return false;
         }
         match outcome.violation.clone() {
@@ -153,7 +168,8 @@ impl Search<'_> {
         self.try_candidate(candidate);
     }
 
-    /// Drops ranges of operations: first half of the schedule at once, finally single operations.
+    /// Tries to remove consecutive operations from the scenario: first half of them at a time, then
+    /// a quarter, and so on down to single operations.
     fn drop_operations(&mut self) {
         let mut size = self.best.operations.len().div_ceil(2);
         while size > 0 {
@@ -170,7 +186,8 @@ impl Search<'_> {
         }
     }
 
-    /// Resets groups of settings to their defaults.
+    /// Tries to reset the settings to their defaults, one section at a time, so that only the
+    /// unusual settings that the violation needs remain.
     fn reset_settings(&mut self) {
         let default = Scenario::default();
         let changes: [fn(&mut Scenario, &Scenario); 9] = [
@@ -195,7 +212,8 @@ impl Search<'_> {
         }
     }
 
-    /// Makes operations non-recurring, and halves their counts, durations and delays.
+    /// Tries to make each operation run only once, and to halve its count, its duration, its
+    /// downtime and its delay, up to four times each.
     fn simplify_operations(&mut self) {
         let changes: [fn(&mut Operation); 5] = [
             |operation| operation.every = None,

@@ -1,4 +1,10 @@
-//! [`Simulation`]: a cluster in simulated time and its store.
+//! The event loop of a simulation. A [`Cluster`] simulates the processes and the network, but holds
+//! no stored data. [`Simulation`] takes the cluster's events one by one, executes the drivers'
+//! requests on a store, and passes the replies and the watch events back. On the way, it tells the
+//! observers, such as the checker, what happens.
+//!
+//! The faults that change stored data are carried out here too: crashes and restores of the store,
+//! deleted or damaged keys, and batches from a writer that is not a driver.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +40,8 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterOutput;
 use crate::observer::Observer;
 
-/// Start of simulated time: 2026-03-20 09:46:40 UTC.
+/// The time at which every simulation starts: 2026-03-20 09:46:40 UTC. It is fixed so that a seed
+/// always gives the same timestamps.
 pub const START_TIME: ClusterTime = ClusterTime::from_millis(1_774_000_000_000);
 
 /// A simulated cluster and its store.
@@ -63,11 +70,17 @@ pub struct Simulation {
     cluster: Cluster,
     store: Arc<dyn CrashableStore>,
     watch: Box<dyn Watch>,
+    /// Turns the store's watch events into batches, once for all simulated processes that watch
+    /// the store.
     decoder: WatchDecoder,
+    /// Counts the bytes that were written to the store between batches, for example by the
+    /// driver's heartbeats. They are added to the size record of the next batch.
     unrecorded: UnrecordedBytes,
-    /// Generator for the latency of the store, so that it changes no other draws.
+    /// The latency of the store has its own random generator, so that drawing it does not change
+    /// any other random choice of the run.
     latency_rng: ChaCha8Rng,
-    /// Time of the last stored batch.
+    /// The timestamp of the newest stored batch. The fault `concurrent-write` gives its batch a
+    /// later one.
     last_batch_time: Option<HybridTimestamp>,
 }
 
@@ -98,7 +111,8 @@ impl Simulation {
         Ok(simulation)
     }
 
-    /// Stores the leases of an existing cluster as if they had just been renewed.
+    /// Writes the leases with which the scenario starts, for example those imported from a real
+    /// cluster, to the empty store. They get an expiration as if they had just been renewed.
     fn store_initial_leases(&mut self, state: &InitialState) -> Result<(), StoreError> {
         let failed = |reason| {
             StoreError::Unavailable(Reason::new(
@@ -128,17 +142,18 @@ impl Simulation {
         Ok(())
     }
 
-    /// The cluster.
+    /// The simulated drivers, nodes and network, in their state after the last step.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// The store.
+    /// The store that the drivers write to. You can read the leases from it between steps.
     pub fn store(&self) -> &dyn Metastorage {
         &*self.store
     }
 
-    /// Runs the cluster for this much simulated time.
+    /// Handles all events of the next `time` of simulated time, as fast as possible, and reports
+    /// them to `observer`.
     pub fn run_for(
         &mut self,
         time: Duration,
@@ -152,7 +167,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Takes the next event, and handles it.
+    /// Advances simulated time to the next event, handles that event, and reports it to all
+    /// observers.
     pub fn step(&mut self, observers: &mut [&mut dyn Observer]) -> Result<(), SimulationError> {
         if let Some(event) = self.cluster.next_event() {
             for observer in observers.iter_mut() {
@@ -177,7 +193,9 @@ impl Simulation {
         match output {
             ClusterOutput::RestoreStore(revision) => {
                 self.truncate_store(revision, observers)?;
-                // Watchers read the leases again.
+                // The processes that watch the store still have leases from revisions that the
+                // restore has erased. So send them a complete batch with the restored leases. See
+                // the test `loss_is_reported_and_serving_is_back_within_15_s`.
                 let event = WatchDecoder::default().catch_up(&*self.store)?;
                 self.cluster
                     .schedule_watch_event(self.cluster.now(), &event);
@@ -230,6 +248,11 @@ impl Simulation {
             observer.on_request(&self.cluster, &*self.store, &call);
         }
         let scenario = self.cluster.scenario();
+        // Decide whether the request takes simulated time in the store. Writes of batches and of
+        // the cluster record always do, and the periodic reads of the cluster record and of the
+        // outage log never do. All other requests take time, except in the model `ignite-3`: its
+        // driver is simply the store's leader, so the requests with which the simulator elects a
+        // driver must add no delay.
         let has_latency = match call.request {
             StoreRequest::Write(_) | StoreRequest::SwapRecord(_) => true,
             StoreRequest::ReadRecord | StoreRequest::CheckOutages(_) => false,
@@ -262,7 +285,8 @@ impl Simulation {
         self.deliver_watch_events(completed_at, corruption_seed, observers)
     }
 
-    /// Executes a read whose records are corrupted on the way to the driver.
+    /// Reads the leases for the fault `corrupt-reads`. The bytes are damaged on their way to the
+    /// driver, and the stored ones stay intact.
     fn read_corrupted(&self, seed: u64) -> StoreReply {
         let faults = StoreFaults {
             corrupt_read_percent: 100,
@@ -272,7 +296,9 @@ impl Simulation {
         records::execute_request(&faulty, StoreRequest::Read, None)
     }
 
-    /// The next event of the watch that changes keys of the leases.
+    /// Returns the next revision of the store that changes a key under `lease/`, or `None` if there
+    /// is none yet. The observers are told of every revision, including the skipped ones that only
+    /// change other keys.
     fn next_lease_event(
         &mut self,
         observers: &mut [&mut dyn Observer],
@@ -288,8 +314,9 @@ impl Simulation {
         Ok(None)
     }
 
-    /// Passes new events of the store's watch to the cluster, which receives them from time `at`
-    /// on.
+    /// Decodes the store's new revisions, and schedules them to be sent at the time `at` to the
+    /// processes that watch the store. With a `corruption_seed`, the batches in these revisions are
+    /// damaged first, for the fault `corrupt-reads`.
     fn deliver_watch_events(
         &mut self,
         at: ClusterTime,
@@ -301,6 +328,8 @@ impl Simulation {
                 corrupt_event(&mut event, seed);
             }
             let decoded = self.decoder.decode(&*self.store, &event)?;
+            // The event could not be decoded, so the decoder has read the leases from the store
+            // instead. See the test `corrupted_reads_are_repeated_and_cost_no_lease`.
             if let Some(reason) = &decoded.reread_reason {
                 for observer in observers.iter_mut() {
                     observer.on_decode_error(&self.cluster, reason);
@@ -317,7 +346,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Discards all revisions after `kept`, which the store had not synced.
+    /// Carries out a crash of the store, which loses the revisions after `kept` because they were
+    /// not synced yet.
     fn crash_store(
         &mut self,
         kept: Revision,
@@ -337,7 +367,10 @@ impl Simulation {
         kept: Revision,
         observers: &mut [&mut dyn Observer],
     ) -> Result<Revision, SimulationError> {
-        // A compaction may have been executed whose reply was never sent.
+        // `kept` can be a revision that a history compaction has already deleted: `Cluster` chooses
+        // it, and does not know of a compaction whose reply was lost in a crash or a restore. So go
+        // back no further than the last compaction. See the scenario
+        // `two-restores-after-a-compaction`.
         let kept = kept.max(self.store.compacted_revision()?);
         self.store.truncate_to(kept)?;
         self.watch = self.store.watch(b"", kept + 1)?;
@@ -353,15 +386,19 @@ impl Simulation {
         Ok(kept)
     }
 
-    /// The stored leases; `None` also if some of their keys are missing or damaged.
+    /// Reads the stored leases, and returns `None` if there are none. Keys that a fault has deleted
+    /// or damaged also give `None` rather than an error, because an error would end the simulation.
     fn read_leases(&self) -> Result<Option<StoredState>, ReadError> {
         match records::read(&*self.store, None) {
+            // A restore has brought back leases that a fault had damaged earlier, for example. See
+            // the scenario `restore-brings-back-damaged-leases`.
             Err(ReadError::Record(error)) if error.is_loss() => Ok(None),
             state => state,
         }
     }
 
-    /// Deletes or damages values, as a writer that is not a driver.
+    /// Carries out the fault `delete-keys` or `damage-key`: applies the deletions or overwrites in
+    /// `success` in one transaction, behind the back of the drivers.
     fn lose_values(
         &mut self,
         success: Vec<Op>,
@@ -394,8 +431,12 @@ impl Simulation {
         self.deliver_watch_events(completed_at, None, observers)
     }
 
-    /// Stores the leases again, as a writer that is not a driver. The bits of `random` decide
-    /// whether a lease is denied, and whether the batch is stored in full or as a delta.
+    /// Carries out the fault `concurrent-write`: stores the current leases again without the
+    /// drivers' knowledge, so that the active driver's next write conflicts.
+    ///
+    /// `random` selects a variant of the fault. If bit 0 is set, one lease is also denied, and the
+    /// bits from 2 up choose which. If bit 1 is set, the batch is stored whole, even if the
+    /// previous one was a delta.
     fn write_concurrently(
         &mut self,
         random: u64,
@@ -404,6 +445,8 @@ impl Simulation {
         let epoch = self.store.get(EPOCH_KEY, None)?;
         let state = self.read_leases()?;
         let time = HybridTimestamp::from_time(self.cluster.now());
+        // No driver has stored an epoch and leases yet, or another fault has destroyed them. There
+        // is then no batch to store again, so this fault does nothing.
         let (Some(epoch), Some(state)) = (epoch, state) else {
             return Ok(());
         };
@@ -447,13 +490,16 @@ impl Simulation {
     }
 }
 
-/// Time from the start until the leases of an initial state are due for renewal. The driver of an
-/// existing cluster is active already, so the three requests that make it active must not cost a
-/// lease.
+/// For a scenario that starts with existing leases, the time from its start until these leases are
+/// due for renewal.
+///
+/// This is normally the usual time between two renewals. It is longer if the simulated driver needs
+/// more time to start and become active. Otherwise leases would expire only because the simulation
+/// starts without an active driver.
 pub fn first_renewal(scenario: &Scenario) -> Duration {
     let timings = &scenario.timings;
-    // A node with connections is up after the handshake, a request for the time, its reply and a
-    // heartbeat.
+    // If nodes connect to the driver, it considers a node to be up only after five messages: two
+    // for the handshake, a request for the time, the reply to it, and a heartbeat.
     let messages = 5 * u32::from(!scenario.world_rules().nodes_watch_store);
     let active_after = (3 * scenario.network.max_request() + messages * scenario.network.max_delay)
         .floor_millis()
@@ -463,8 +509,9 @@ pub fn first_renewal(scenario: &Scenario) -> Duration {
         .max(timings.renewal_interval())
 }
 
-/// Returns the batch with one lease denied, and the group of that lease. `random` selects the
-/// lease; 0 selects none.
+/// Returns a copy of the batch in which one lease is denied (marked as not to be renewed), and a
+/// list with the partition of that lease. `random` chooses the lease. If `random` is 0 or no lease
+/// can be denied, the copy is unchanged and the list is empty.
 fn deny_one_lease(batch: &LeaseBatch, random: u64) -> (LeaseBatch, Vec<GroupId>) {
     let mut batch = batch.clone();
     let rows = batch.rows().iter();
@@ -490,14 +537,17 @@ fn corrupt_event(event: &mut WatchEvent, seed: u64) {
     }
 }
 
-/// An error that ends a simulation.
+/// An error that keeps a simulation from continuing. A broken invariant is not such an error: the
+/// checker reports it as a violation.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SimulationError {
-    /// The store failed.
+    /// The real store on which the simulation runs has failed, for example with an I/O error. An
+    /// injected fault of the store never causes this error.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The stored leases can't be read.
+    /// The simulator can't decode the leases in the store, although no injected fault has deleted
+    /// or damaged their keys.
     #[error(transparent)]
     Read(#[from] ReadError),
 }

@@ -1,4 +1,10 @@
-//! [`Transcript`]: prints the events of a simulation, one line each.
+//! Prints the events of a simulation for a person to read, one line each. A [`Transcript`] is how
+//! you follow a lease through its grant, offer, renewals and end when you investigate a seed.
+//! `leasehold check` prints it, and also puts it into its HTML page.
+//!
+//! Each event is first turned into an `Entry`, which has the text and says which process and which
+//! partitions the event concerns. The [`Filter`] then decides whether the entry is printed. The
+//! checker also uses the functions at the end of this file to format times and ids in its messages.
 
 use std::time::Duration;
 
@@ -27,24 +33,25 @@ use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
 use crate::simulation::START_TIME;
 
-/// Selects the events to print. Events that concern all processes and all groups are always
-/// selected.
+/// Selects the events that a transcript prints. Events that concern the whole cluster, such as an
+/// injected fault, are printed even if `group` or `target` is set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
-    /// Only events that concern this group. The transcript then also has the guards that nodes
-    /// give for it.
+    /// Prints only the events that concern this partition. The transcript then also shows the
+    /// guards that nodes give for it.
     pub group: Option<GroupId>,
-    /// Only events of these processes.
+    /// Prints only the events of these processes. `None` selects all processes.
     pub target: Option<ProcessSelector>,
-    /// Only events from this simulated time on, counted from the start.
+    /// Skips the events before this simulated time, which is counted from the start of the run.
     pub from: Duration,
-    /// Only events before this simulated time, counted from the start.
+    /// Skips the events from this simulated time on, which is counted from the start of the run.
     pub until: Option<Duration>,
     /// Whether to include routine events, such as ticks and heartbeats.
     pub include_routine: bool,
 }
 
-/// An observer that prints the selected events.
+/// An observer that prints a line with the time, the process and a description for each event that
+/// its [`Filter`] selects.
 pub struct Transcript<'a> {
     filter: Filter,
     write_line: &'a mut dyn FnMut(&str),
@@ -61,7 +68,7 @@ impl<'a> Transcript<'a> {
         }
     }
 
-    /// Prints an event of true time `at` if the filter selects it.
+    /// Prints an entry, if the filter selects it. `at` is the simulator's time of the event.
     fn write(&mut self, cluster: &Cluster, at: ClusterTime, entry: &Entry) {
         let filter = &self.filter;
         let elapsed = at - cluster.started_at();
@@ -136,18 +143,20 @@ impl Observer for Transcript<'_> {
     }
 }
 
-/// A line of the transcript.
+/// The text of one line of the transcript, with all that the filter needs to decide whether to
+/// print it.
 struct Entry {
-    /// `None` is the whole cluster.
+    /// The process at which the event happens, or `None` for an event of the whole cluster.
     process: Option<Process>,
-    /// `None` is all groups.
+    /// The partitions that the event concerns. `None` means all of them, and an empty list means
+    /// none.
     groups: Option<Vec<GroupId>>,
     is_routine: bool,
     text: String,
 }
 
 impl Entry {
-    /// An event of the whole cluster that concerns all groups.
+    /// Creates an entry that belongs to no single process, and concerns all partitions.
     fn cluster(text: impl Into<String>) -> Self {
         Self {
             process: None,
@@ -157,7 +166,8 @@ impl Entry {
         }
     }
 
-    /// An event of one process that concerns all groups.
+    /// Creates an entry for an event at one process. It concerns all partitions, unless
+    /// [`with_groups`](Self::with_groups) narrows it.
     fn at(process: Process, text: impl Into<String>) -> Self {
         Self {
             process: Some(process),
@@ -165,7 +175,9 @@ impl Entry {
         }
     }
 
-    /// A routine event of one process. It concerns no group.
+    /// Creates an entry for a frequent event, such as a tick, which is only printed if
+    /// [`Filter::include_routine`] is set. The entry concerns no partition, so a filter for a
+    /// partition always hides it.
     fn routine(process: Process, text: impl Into<String>) -> Self {
         Self {
             is_routine: true,
@@ -191,7 +203,9 @@ impl Entry {
     }
 }
 
-/// The entry of an event that is about to be dispatched. `None` if another event says the same.
+/// Describes an event from the cluster's queue, just before it is handled. Returns `None` for
+/// events that are not printed. For most of these, the transcript shows the effect instead, such as
+/// "node1 stopped".
 fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
     Some(match event {
         Event::Driver { index, input, .. } => driver_input_entry(cluster, *index, input),
@@ -242,7 +256,8 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
                 short_id(*id)
             ))
         }
-        // A restarted node has replaced its earlier id already.
+        // Print nothing if the id that leaves is already missing from the topology, for example
+        // because the node has restarted and joined with a new id.
         Event::Left { id, .. } if !cluster.topology().is_alive(*id) => return None,
         Event::Left { index, .. } => Entry::cluster(format!(
             "{} left the topology",
@@ -266,7 +281,7 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             } else {
                 "operator"
             };
-            // After the end of all faults, operations have no effect.
+            // The cluster skips operations that are due after `heal`, so don't print them.
             if cluster.healed_at().is_some() {
                 return None;
             }
@@ -364,7 +379,8 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
     }
 }
 
-/// Ends the description of the first of this number of messages.
+/// When only the first of `count` messages is described, returns the suffix that mentions the
+/// others, such as "; and 2 more".
 fn and_more(count: usize) -> String {
     match count {
         0 | 1 => String::new(),
@@ -372,7 +388,8 @@ fn and_more(count: usize) -> String {
     }
 }
 
-/// Describes the first input of a list.
+/// Describes the inputs that a node gets at once. The line spells out the first input and only
+/// counts the others. Returns `None` if there are no inputs.
 fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
     let groups: Vec<_> = inputs.iter().flat_map(replica::Input::groups).collect();
     let text = match inputs.first()? {
@@ -400,7 +417,7 @@ fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
     Some(Entry::at(Process::Node(index), text + &and_more(inputs.len())).with_groups(&groups))
 }
 
-/// The entry of a request that the store is about to execute.
+/// Describes a driver's request at the moment at which the store executes it.
 fn request_entry(call: &StoreCall) -> Entry {
     let text = match &call.request {
         StoreRequest::Read => "read the leases".to_owned(),
@@ -516,7 +533,8 @@ fn tracker_entry(index: usize, event: &TrackerEvent) -> Entry {
     Entry::at(Process::Node(index), text).with_groups(&[group])
 }
 
-/// The entry of an event that the cluster has reported. `None` if another event says the same.
+/// Describes something that the cluster has reported to its observers. Returns `None` if the event
+/// gets no line, mostly because another line already says the same.
 fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry> {
     Some(match event {
         ClusterEvent::Driver(index, event) => {
@@ -693,7 +711,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
     })
 }
 
-/// Describes a node's answer to a request.
+/// Describes the guard that a node has given for a request, or its refusal if `guard` is `None`.
 pub(crate) fn describe_guard(guard: Option<Guard>) -> String {
     match guard {
         Some(guard) => format!(
@@ -705,8 +723,8 @@ pub(crate) fn describe_guard(guard: Option<Guard>) -> String {
     }
 }
 
-/// Formats a clock value as seconds since the start of the simulation: `31.502 s`. A logical part
-/// other than 0 is appended to the milliseconds: `31.502+1 s`.
+/// Formats a hybrid timestamp as seconds since the start of the simulation, such as `31.502 s`. If
+/// its logical counter is not 0, the counter follows the milliseconds, as in `31.502+1 s`.
 pub(crate) fn format_time(time: HybridTimestamp) -> String {
     match time.logical() {
         0 => format_clock(time.time()),
@@ -714,7 +732,8 @@ pub(crate) fn format_time(time: HybridTimestamp) -> String {
     }
 }
 
-/// Formats a time as [`format_time`] does, rounded down to a millisecond.
+/// Formats a time as seconds since the start of the simulation, rounded down to a millisecond, such
+/// as `31.502 s`. [`ClusterTime::ZERO`] stands for an unset time, and is printed as `never`.
 pub(crate) fn format_clock(time: ClusterTime) -> String {
     let time = time.floor_millis();
     let sign = match time {
@@ -730,12 +749,14 @@ pub(crate) fn format_clock(time: ClusterTime) -> String {
     )
 }
 
-/// The first 8 hexadecimal digits of a node id, which distinguish the incarnations of a node.
+/// The first 8 hexadecimal digits of a node id. They are enough to tell a restarted node from its
+/// previous process.
 pub(crate) fn short_id(id: NodeId) -> String {
     format!("{:08x}", id.halves().0 >> 32)
 }
 
-/// The name of the node that is up with this id, or the id.
+/// Returns the name of the running node that has this id. If that node has stopped or restarted
+/// since, returns a text with the shortened id instead.
 fn describe_node(cluster: &Cluster, id: NodeId) -> String {
     let mut nodes = cluster.nodes().iter();
     match nodes.find(|node| node.id() == Some(id)) {

@@ -1,7 +1,11 @@
-//! Tests of the checker: the default `leasehold check` finds each injected bug, except a few that
-//! need another cluster. The schedule can be shortened to at most 10 operations, and the bug is
-//! also found with 30 nodes. `cargo test --test injected_bugs -- --include-ignored --nocapture`
-//! prints a table.
+//! Tests the checker itself, by turning on each deliberate bug from the crate `injected-bugs`.
+//!
+//! The default `leasehold check` must find each bug, except for a few that need a special scenario.
+//! The list of faults that exposes the bug, its *schedule*, must shrink to at most 10 operations.
+//! And the bug must also be found in a cluster of 30 nodes.
+//!
+//! `cargo test --test injected_bugs -- --include-ignored --nocapture` prints a table of the
+//! results.
 
 // Bugs can't be enabled in a release build.
 #![cfg(debug_assertions)]
@@ -21,18 +25,21 @@ use leasehold_sim::campaign::{DEFAULT_SEEDS, RunResult, run};
 use leasehold_sim::check::Invariant;
 use leasehold_sim::shrink::{ShrinkResult, shrink};
 
-/// Maximum number of operations in a shortened schedule.
+/// For each bug, the list of faults that exposes it must shrink to at most this many operations.
 const MAX_OPERATIONS: usize = 10;
 
-/// Maximum numbers of runs to shorten a schedule: at first, and if it is still too long.
+/// The maximum number of simulations for shrinking a list of faults. Shrinking is first tried with
+/// the small limit, and is repeated with the large one only if the result still has more than
+/// [`MAX_OPERATIONS`] operations.
 const MAX_RUNS: [u32; 2] = [40, 600];
 
 const MANY_NODES: u32 = 30;
 
-/// What `leasehold check` runs by default.
+/// The scenario that `leasehold check` runs by default.
 const DEFAULT_SWARM: &str = include_str!("../../../sims/swarm.toml");
 
-/// Eight nodes that restart while tables are created, so that a batch contains more ids than names.
+/// A scenario for the bug `TooManyIdsPacked`. Eight nodes keep restarting while tables are created,
+/// so that a batch contains more than eight node ids under only eight names.
 const RESTARTS: &str = "
 heal = '2m10s'
 cluster = { tables = 4, partitions = 15, nodes = 8 }
@@ -44,8 +51,10 @@ operation = [
 ]
 ";
 
-/// A node gets the driver's time so late that its clock drifts ahead by more than the skew. Tables
-/// are created.
+/// A scenario for the bug `WrongClockIgnored`, with which the driver offers leases to a node whose
+/// clock is wrong. The driver's messages, from which node1 learns the time, take 8 s to reach it,
+/// so node1's clock gets ahead by more than the maximum skew of 1 ms. Tables are then created, so
+/// that the driver has new leases to offer.
 const FAST_CLOCK: &str = "
     duration = '3m'
     cluster = { tables = 2, partitions = 6 }
@@ -60,7 +69,9 @@ const FAST_CLOCK: &str = "
     ]
 ";
 
-/// Offers are lost with their connection, and no other replica can get them.
+/// A scenario for the bug `OfferSentOnce`. The offers for a new table are lost when corrupted
+/// packets close the connections. Each partition has only one replica, so the driver can't turn to
+/// another node, and must send the offers again.
 const LOST_OFFERS: &str = "
 duration = '90s'
 cluster = { tables = 4, partitions = 5, nodes = 3, replicas = 1 }
@@ -70,8 +81,10 @@ operation = [
 ]
 ";
 
-/// The lease interval becomes shorter. Then the store loses its leases, and only a node that is cut
-/// off knows them.
+/// A scenario for the bug `EarlierWaitsIgnored`, with which a driver waits for lost leases only as
+/// long as the present lease interval. The interval is raised and then lowered again, while the
+/// long leases are still valid. Then the store loses these leases, and the only process that still
+/// knows them is a node that is cut off.
 const SHORTER_LEASES: &str = "
     duration = '1m'
     cluster = { tables = 4, partitions = 5 }
@@ -86,7 +99,10 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
-/// A node with the only replicas keeps resigning, while its packets are delayed.
+/// A scenario for the bug `StopWithoutStart`, with which a node's late request to give up a lease
+/// ends the partition's next lease instead. node1 keeps giving up leases of partitions that have no
+/// other replica, so it gets their next leases too. Its packets are delayed, so such a request can
+/// arrive when the next lease has already begun.
 const LATE_STOPS: &str = "
     duration = '40s'
     cluster = { tables = 4, partitions = 5, replicas = 1 }
@@ -96,7 +112,8 @@ const LATE_STOPS: &str = "
     ]
 ";
 
-/// Offers expire and are made again, while the answers to the first ones are on their way.
+/// A scenario for the bug `ReplyMatchedByGroup`. Offers expire and the driver makes new ones, while
+/// the nodes' answers to the expired offers are still on their way.
 const LATE_ANSWERS: &str = "
     duration = '40s'
     cluster = { tables = 4, partitions = 5, replicas = 1 }
@@ -109,7 +126,9 @@ const LATE_ANSWERS: &str = "
     ]
 ";
 
-/// The store is slow, and a write for a new table is pending whenever a renewal is due.
+/// A scenario for the bug `RenewOnlyWhenDue`, with which a batch that is written for another reason
+/// does not also renew the leases. The store is slow, and a write for a new table is pending
+/// whenever a renewal is due, so a separate renewal comes too late.
 const BUSY_SLOW_STORE: &str = "
     duration = '1m'
     cluster = { tables = 4, partitions = 5 }
@@ -117,7 +136,9 @@ const BUSY_SLOW_STORE: &str = "
     operation = [{ at = '20s', every = '1100ms', do = 'create-tables' }]
 ";
 
-/// A node restarts nine times. The leases are so short that they could return to it in between.
+/// A scenario for the bug `FlappingNodeIgnored`, with which a node that keeps failing gets leases
+/// again each time. A node restarts nine times, and the leases are so short that the driver could
+/// give it new ones between the restarts.
 const FLAPPING_NODE: &str = "
     duration = '40s'
     cluster = { tables = 4, partitions = 5 }
@@ -126,7 +147,7 @@ const FLAPPING_NODE: &str = "
     operation = [{ at = '15s', do = 'restart-storm', node = 'node3', down = '32ms', count = 9 }]
 ";
 
-/// The scenario that finds a bug.
+/// Returns the text of the scenario in which the checker is expected to find this bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
         Bug::TooManyIdsPacked => RESTARTS,
@@ -141,9 +162,11 @@ fn scenario_of(bug: Bug) -> &'static str {
     }
 }
 
-/// The seeds of the default `check`. For a bug that few seeds find, they start at the one that
-/// found it last time. If that number is outdated, the search only takes longer, and the printed
-/// table has the new one.
+/// Returns all seeds that `check` runs by default, in the order in which to try them for this bug.
+///
+/// For a bug that only few seeds expose, the list begins at a seed that is known to expose it. If
+/// that seed stops doing so, the tests still pass, but take longer.
+/// `each_injected_bug_is_found_and_its_schedule_is_short` prints the seed to put here instead.
 fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
     let first = match bug {
         Bug::NoEpochCondition => 75,
@@ -187,8 +210,8 @@ fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
     (scenario, result.expect("a store"))
 }
 
-/// A scenario with its faults in a cluster of [`MANY_NODES`], with about as many groups for each
-/// node.
+/// Enlarges the cluster of a scenario to [`MANY_NODES`] nodes. The faults stay the same, and tables
+/// are added so that each node has about as many partitions as before.
 fn with_many_nodes(scenario: &Scenario) -> Scenario {
     let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
     large.cluster.nodes = MANY_NODES;
@@ -196,12 +219,16 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
     large
 }
 
-/// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done
-/// so with few.
+/// Searches for a violation that the bug causes in a cluster of [`MANY_NODES`] nodes. `short` is a
+/// shrunk scenario that exposes the bug in a small cluster.
+///
+/// Returns the number of runs that the search took, 0 if the bug is exempt from this test, or
+/// `None` if no run exposed it.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
-        // The first has no effect with more than 8 nodes. For the others, each node must be
-        // restarted, frozen or cut off.
+        // These bugs need not be found with many nodes. `TooManyIdsPacked` has no effect with more
+        // than 8 nodes. The others cause a violation only if every node is restarted, frozen or cut
+        // off, and the faults of a small scenario don't hit all nodes of the enlarged cluster.
         Bug::TooManyIdsPacked
         | Bug::EarlierWaitsIgnored
         | Bug::RecordedWaitsIgnored
@@ -211,15 +238,16 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::DenialTrusted => {
             return Some(0);
         }
-        // The default `check` finds these, but with many nodes its random faults need hundreds of
-        // runs.
+        // With many nodes, the random faults of the default scenario need hundreds of runs to
+        // expose the following bugs, so each has a scenario of its own.
         Bug::StopWithoutStart => LATE_STOPS,
         Bug::ReplyMatchedByGroup => LATE_ANSWERS,
         Bug::RenewOnlyWhenDue => BUSY_SLOW_STORE,
         Bug::FlappingNodeIgnored => FLAPPING_NODE,
         _ => scenario_of(bug),
     });
-    // In turn: the short schedule with other delays, and a new schedule.
+    // Alternate between two kinds of run: the faults of `short` with another seed, which changes
+    // the random delays, and the bug's full scenario with that seed.
     let scenarios = (0..DEFAULT_SEEDS).flat_map(|seed| {
         let delayed = Scenario {
             seed,
@@ -243,8 +271,9 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     Some(runs)
 }
 
-/// Returns a seed at which a bug violates an invariant with a schedule that can be made short, and
-/// that schedule.
+/// Searches for a seed with which the bug violates an invariant, and whose faults can be shrunk to
+/// at most [`MAX_OPERATIONS`]. Returns that seed and the shrunk scenario. It also asserts that the
+/// seed has no violation without the bug.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let swarm = parse(scenario_of(bug));
     enable_bug(Some(bug));
@@ -536,7 +565,10 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
     }
 }
 
-/// The bug shows after a restore of any length, so a shorter restore would seem to be its cause.
+/// The store is offline for 16 s while a backup is restored. Shrinking halves that time, and must
+/// stop at 8 s, because leasehold promises safety only if a restore takes at least 7 s. With a
+/// shorter restore the injected bug would still cause a violation, but the report would wrongly
+/// blame the short restore for it.
 #[test]
 fn shrinking_keeps_the_assumptions_of_the_schedule() {
     let scenario = parse(
@@ -554,7 +586,8 @@ fn shrinking_keeps_the_assumptions_of_the_schedule() {
     assert_eq!(restore.down(), Duration::from_secs(8));
 }
 
-/// Appends the code of all Rust files in a folder, without tests, comments and white space.
+/// Appends the text of all Rust files below `folder` to `code`, without comments and white space.
+/// Folders named `tests` and `injected-bugs` are skipped.
 fn read_code(folder: &Path, code: &mut String) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -1,5 +1,9 @@
-//! The binary encoding of snapshots, see docs/FORMATS.md: [`BinaryWriter`] and [`BinaryReader`].
-//! JSON uses its encoding of the statistics of a table as well ([`encode_table`]).
+//! The binary encoding in which a node sends its key statistics (a [`KeySnapshot`]) to a driver.
+//! [`BinaryWriter`] and [`BinaryReader`] both work piece by piece, and docs/FORMATS.md specifies
+//! the bytes.
+//!
+//! The JSON encoding also uses [`encode_table`] for the statistics of each table, and wraps the
+//! result in base64.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +24,16 @@ use crate::statistics::{
 /// The only version that is written and read.
 const VERSION: u8 = 1;
 
-/// Encodes a snapshot. Contains the checksum of all complete chunks.
+/// Writes a [`KeySnapshot`] in the binary encoding. Its only state is the running checksum of the
+/// chunks that are already complete.
 #[derive(Debug, Default)]
 pub(crate) struct BinaryWriter(crc32fast::Hasher);
 
 impl SnapshotWriter for BinaryWriter {
     fn write_header(&mut self, selection: &Selection, out: &mut Vec<u8>) {
         let KeySnapshot { load, keys } = &*selection.snapshot;
-        // Node names are limited to much less when a node is configured.
+        // The length field has 16 bits. No name is actually cut here, because a node's
+        // configuration only accepts much shorter ones.
         let name = load.node.name.as_bytes();
         let name = name.get(..usize::from(u16::MAX)).unwrap_or(name);
         let mode = match keys.mode() {
@@ -96,14 +102,16 @@ pub(crate) struct BinaryReader {
     tables: BTreeMap<ObjectId, TableStatistics>,
 }
 
-/// A part of a snapshot whose length is known when it begins. `remaining` counts the costs or
-/// tables from here on.
+/// The part of the encoded statistics that the reader expects next. Its length is known in advance,
+/// so the reader can wait until all its bytes have arrived. `remaining` is the number of cost
+/// entries or tables that are still to be read.
 #[derive(Clone, Copy, Debug, Default)]
 enum Section {
     /// Version, mode and the length of the node's name.
     #[default]
     Prefix,
-    /// The name and id of the node, three numbers and the number of costs.
+    /// The name and id of the node, the window, the sequence number, the untracked weight, and the
+    /// number of cost entries.
     Header {
         name_length: usize,
     },
@@ -194,7 +202,8 @@ impl BinaryReader {
         }
     }
 
-    /// Returns the snapshot after the last bytes. Its statistics can grow to `limit` bytes.
+    /// Returns the decoded statistics, or an error if bytes are missing. `limit` becomes their
+    /// memory limit in bytes, for keys that are added or merged later.
     pub(crate) fn finish(self, limit: usize) -> Result<KeySnapshot, DecodeError> {
         let (Section::End, Some(node)) = (self.next, self.node) else {
             let missing = self.next.length() - self.partial.len();
@@ -339,7 +348,6 @@ impl TableStatisticsKind {
     }
 }
 
-/// Encodes the statistics of a table.
 pub(crate) fn encode_table(statistics: &TableStatistics) -> Vec<u8> {
     match statistics {
         TableStatistics::Quantiles(quantiles) => quantiles.serialize(),

@@ -1,4 +1,9 @@
-//! [`Chunks`]: encodes a snapshot chunk by chunk, so that it is never in memory as a whole.
+//! [`Chunks`] encodes a node's key statistics piece by piece while they are sent, so that the
+//! encoded form is never in memory as a whole. It walks over the statistics, and a
+//! [`SnapshotWriter`] produces the binary or JSON bytes.
+//!
+//! A *chunk* here is about 64 KiB of those bytes. It has nothing to do with a chunk of client
+//! requests.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -10,14 +15,15 @@ use leasehold_format::model::ids::{GroupId, ObjectId};
 
 use crate::statistics::{KeySnapshot, TableStatistics};
 
-/// A chunk ends after the first entry with which it has at least this many bytes.
+/// A chunk ends as soon as it has at least this many bytes. An entry is never split, so a chunk can
+/// be larger.
 const TARGET_CHUNK_SIZE: usize = 64 * 1024;
 
-/// The part of a snapshot that is encoded.
+/// The key statistics to encode, optionally restricted to some tables.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(crate) snapshot: Arc<KeySnapshot>,
-    /// Only these tables, or all.
+    /// The tables to encode. `None` selects all of them.
     pub(crate) tables: Option<BTreeSet<ObjectId>>,
 }
 
@@ -27,8 +33,8 @@ impl Selection {
         tables.is_none_or(|tables| tables.contains(&table))
     }
 
-    /// Weight of the keys of tables that are not tracked. It belongs to no particular table, so
-    /// that it is 0 if tables are selected.
+    /// The weight of the keys for which the node had no memory to keep statistics. It is not known
+    /// which tables they belong to, so this is 0 if only some tables are selected.
     pub(crate) fn untracked(&self) -> u64 {
         match self.tables {
             Some(_) => 0,
@@ -77,9 +83,9 @@ pub(crate) struct Chunks {
 #[derive(Clone, Copy, Debug)]
 enum NextEntry {
     Header,
-    /// The cost at this position.
+    /// The entry at this index in the list of costs by group.
     Cost(usize),
-    /// The first table after this one.
+    /// The first table with a greater id than this one, or the very first table for `None`.
     TableAfter(Option<ObjectId>),
 }
 

@@ -1,4 +1,6 @@
-//! [`DistinctSample`]: a sample of the distinct keys of a table, chosen by their hashes.
+//! [`DistinctSample`] is the sketch of one table in the mode that counts each key once, however
+//! often it is requested. It keeps only keys whose hash begins with enough zero bits, so all nodes
+//! choose the same keys and their samples can be merged.
 
 use std::collections::BTreeMap;
 
@@ -125,7 +127,8 @@ fn is_sampled(key: &[u8], level: u32) -> bool {
     level == 0 || hash(key).leading_zeros() >= level
 }
 
-/// Must not change: the samples of nodes with different releases are merged.
+/// The hash that decides whether a key is in a sample. It must never change, because samples from
+/// nodes of different releases are merged.
 fn hash(key: &[u8]) -> u64 {
     let mut state = key.len() as u64;
     for chunk in key.chunks(8) {

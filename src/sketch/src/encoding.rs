@@ -1,9 +1,10 @@
-//! Encoding and decoding snapshots: [`chunks`] and [`Decoder`]. The binary form is for programs,
-//! JSON for people and older peers.
+//! The entry points for sending a node's key statistics (a *snapshot*): the node encodes them with
+//! [`chunks`], and the driver reads them with a [`Decoder`]. The binary form is for programs, and
+//! JSON is for people and older peers.
 //!
-//! Both work chunk by chunk, so that neither side holds a snapshot in memory twice. The receiver
-//! takes the encoding from the content type of the response, not from its request: an old peer
-//! always responds with JSON.
+//! Both sides work chunk by chunk, so that neither holds a snapshot in memory twice. The receiver
+//! takes the encoding from the content type of the response, not from its request, because an old
+//! peer always responds with JSON.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,7 +78,8 @@ enum Reader {
 }
 
 impl Decoder {
-    /// Accepts at most `max_bytes` bytes. The decoded statistics can later grow to the same size.
+    /// Creates a decoder that accepts at most `max_bytes` encoded bytes. That also becomes the
+    /// memory limit of the decoded statistics.
     pub fn new(encoding: Encoding, max_bytes: usize) -> Self {
         let reader = match encoding {
             Encoding::Json => Reader::Json(Vec::new()),
@@ -125,7 +127,7 @@ pub enum SketchError {
     /// The snapshot exceeds the limit of the [`Decoder`].
     #[error("more than {max} bytes, the limit of this reader")]
     TooLarge {
-        /// The limit.
+        /// The maximum number of bytes that the decoder accepts.
         max: usize,
     },
     /// The binary data is invalid.

@@ -20,7 +20,8 @@ use crate::binary::{TableStatisticsKind, decode_table, encode_table};
 use crate::chunks::{Selection, SnapshotWriter};
 use crate::statistics::{KeySnapshot, KeyStatistics, StatisticsMode, TableStatistics};
 
-/// The fields before the costs.
+/// The fields of the JSON object that precede `costs`. They are serialized at once, while the costs
+/// and tables are written entry by entry.
 #[derive(Serialize)]
 struct HeaderJson<'a> {
     node: &'a Incarnation,
@@ -66,7 +67,7 @@ impl TryFrom<String> for GroupName {
     }
 }
 
-/// Encodes a snapshot.
+/// Writes a [`KeySnapshot`] as JSON, entry by entry.
 #[derive(Debug, Default)]
 pub(crate) struct JsonWriter {
     /// Whether the current map has an entry already.
@@ -85,7 +86,8 @@ impl JsonWriter {
     }
 }
 
-/// Serializing to memory cannot fail, because all maps have strings as keys.
+/// Appends a value as JSON. That can't fail, because it writes to memory, and all maps here have
+/// strings as keys.
 fn write_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     let written = serde_json::to_writer(out, value);
     debug_assert!(written.is_ok(), "{written:?}");
@@ -102,7 +104,8 @@ impl SnapshotWriter for JsonWriter {
             untracked: selection.untracked(),
         };
         write_json(&header, out);
-        // Replaces the closing brace.
+        // Removes the header's closing brace, because the costs and tables belong to the same JSON
+        // object.
         out.pop();
         out.extend_from_slice(br#","costs":{"#);
     }
@@ -136,7 +139,8 @@ impl SnapshotWriter for JsonWriter {
     }
 }
 
-/// Decodes a snapshot. Its statistics can grow to `limit` bytes.
+/// Decodes key statistics from JSON. `limit` becomes their memory limit in bytes, for keys that are
+/// added or merged later.
 pub(crate) fn read(json: &[u8], limit: usize) -> Result<KeySnapshot, serde_json::Error> {
     let snapshot: SnapshotJson<'_> = serde_json::from_slice(json)?;
     let mut tables = BTreeMap::new();

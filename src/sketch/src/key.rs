@@ -1,4 +1,5 @@
-//! [`RequestKey`]: a key of a table.
+//! [`RequestKey`] is a key that a client has requested, as the sketches store it. It is cheap to
+//! clone and to compare, and its length is limited so that the memory of a sketch is bounded.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -27,10 +28,11 @@ const MAX_INLINE_LEN: usize = 22;
 #[derive(Clone, PartialEq, Eq)]
 pub struct RequestKey(KeyBytes);
 
-/// Sketches spend most of their time on allocating and comparing keys.
+/// The storage of a key. Short keys are stored inline, because sketches spend most of their time on
+/// allocating and comparing keys.
 #[derive(Clone, PartialEq, Eq)]
 enum KeyBytes {
-    /// Padded with zeros, and the length.
+    /// The bytes of a short key, padded with zeros, and its length.
     Inline([u8; MAX_INLINE_LEN], u8),
     Shared(Arc<[u8]>),
 }
@@ -46,7 +48,7 @@ impl RequestKey {
         Self(KeyBytes::Inline(padded, bytes.len() as u8))
     }
 
-    /// The bytes.
+    /// The bytes of the key, at most [`MAX_KEY_LEN`].
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
@@ -71,8 +73,8 @@ impl Ord for RequestKey {
             (KeyBytes::Inline(a, _), KeyBytes::Inline(b, _)) if head(a) != head(b) => {
                 head(a).cmp(&head(b))
             }
-            // A sketch contains many clones of heavy keys. They are equal without a look at their
-            // bytes.
+            // A sketch contains many clones of a frequently requested key. Clones share their
+            // memory, so their bytes need not be compared.
             (KeyBytes::Shared(a), KeyBytes::Shared(b)) if Arc::ptr_eq(a, b) => Ordering::Equal,
             _ => self.as_bytes().cmp(other.as_bytes()),
         }

@@ -5,6 +5,9 @@
 //! encoding. Nodes collect them, and drivers merge them to find hot keys and split points. Begin at
 //! [`statistics`], then read `binary.rs`.
 //!
+//! In this crate, a *snapshot* is the statistics of one node for one time window, not a stored
+//! batch. The *weight* of a key is the cost of its requests.
+//!
 //! * [`statistics`]: the statistics of a node. For each table they have quantiles by weight
 //!   ([`quantiles`]) or a sample of the distinct keys (`distinct`);
 //! * [`sampler`]: collects them from the requests of a window;

@@ -1,5 +1,8 @@
-//! [`Quantiles`]: quantiles of keys by weight. Wraps a KLL sketch (Karnin, Lang, Liberty 2016) of
-//! the crate `datasketches`.
+//! [`Quantiles`] estimates how the cost of a table's requests is spread over its ordered keys,
+//! which shows hot keys and split points. It wraps a KLL sketch (Karnin, Lang, Liberty 2016) of the
+//! crate `datasketches`, and adds an account of its memory.
+//!
+//! The *resolution* is the sketch's parameter k. A larger k keeps more keys and is more precise.
 
 use std::fmt;
 
@@ -57,7 +60,8 @@ impl Quantiles {
     /// # Errors
     /// If the data is invalid. The text says what is wrong.
     pub(crate) fn deserialize(bytes: &[u8]) -> Result<Self, String> {
-        // Checked before memory is allocated: k limits the number of keys.
+        // The sketch's parameter k (bytes 4 and 5) limits how many keys it can have, so k is
+        // checked before the library allocates memory for them.
         if let Some(&[low, high]) = bytes.get(4..6) {
             let k = u16::from_le_bytes([low, high]);
             if !(MIN_K..=MAX_K).contains(&k) {
@@ -98,9 +102,9 @@ impl Quantiles {
         self.update_memory_size(self.serialize().len());
     }
 
-    /// Computes the memory size from the length of the encoded sketch. That contains the bytes of
-    /// each key, 4 bytes for its length, and again the smallest and the greatest key if there are
-    /// several.
+    /// Computes `memory_size` from the length of the encoded sketch, because the sketch does not
+    /// report the size of its keys. The encoding has each key with 4 bytes for its length. If there
+    /// are several keys, it repeats the smallest and the greatest, and these copies are subtracted.
     fn update_memory_size(&mut self, encoded_size: usize) {
         let min_and_max = match self.weight() {
             0 | 1 => 0,
@@ -110,7 +114,6 @@ impl Quantiles {
             encoded_size - min_and_max + self.sketch.num_retained() * (KEY_OVERHEAD - 4);
     }
 
-    /// The smallest and the greatest key.
     fn min_and_max(&self) -> impl Iterator<Item = &RequestKey> {
         self.sketch
             .min_item()
@@ -118,7 +121,6 @@ impl Quantiles {
             .chain(self.sketch.max_item())
     }
 
-    /// The smallest key.
     pub(crate) fn min_key(&self) -> Option<&RequestKey> {
         self.sketch.min_item()
     }
@@ -181,7 +183,7 @@ impl Quantiles {
         *self = coarser;
     }
 
-    /// The share of all smaller keys in the total weight, from 0 to 1.
+    /// The fraction of the total weight that belongs to keys smaller than `key`, from 0 to 1.
     pub fn position(&self, key: &RequestKey) -> f64 {
         let rank = self.sketch.rank(key, SearchCriteria::Exclusive);
         rank.unwrap_or(0.0)
@@ -192,8 +194,8 @@ impl Quantiles {
         self.sketch.sorted_view()
     }
 
-    /// The error of a single key's weight as a fraction of the total weight. It is lower in 99 % of
-    /// all cases.
+    /// A bound for the error of a single key's estimated weight, as a fraction of the total weight.
+    /// It holds in 99 % of all cases, and is 0 while the sketch is still exact.
     pub(crate) fn resolution(&self) -> f64 {
         if self.sketch.is_estimation_mode() {
             self.sketch.normalized_pmf_error()

@@ -12,24 +12,29 @@ use leasehold_format::model::random::SplitMix64;
 
 use crate::statistics::{KeyStatistics, StatisticsMode};
 
-/// Maximum size of the keys of the ended stages, and again of the current stages, bytes.
+/// The memory limit in bytes for each of the two [`KeyStatistics`] in a [`KeySampler`].
 const MAX_KEY_BYTES: usize = 16 * 1024 * 1024;
 
-/// Requests in the first stage. A power of two.
+/// The number of requests of each table that are added with their exact weights, before sampling
+/// begins. It must be a power of two.
 const EXACT_REQUESTS: u64 = 128;
 
-/// A long stage samples between this number of keys and twice as many. The standard error of a rank
-/// is then at most 0.65 %.
+/// Once a table has many requests, each stage (a doubling of their number) samples between this
+/// many keys and twice as many. The standard error of a rank is then at most 0.65 %.
 const MIN_STAGE_SAMPLES: u64 = 2000;
 
-/// Collects key statistics by weight.
+/// Collects the key statistics of one time window on a node. It samples the requests of each table
+/// in *stages*: each stage is as long as all before it, and counts weights in a larger unit, so
+/// that most requests of a busy table round to 0 and cost nothing.
 #[derive(Debug)]
 pub struct KeySampler {
-    /// By the first group of each table.
+    /// The totals of each table, stored under the group id of its partition 0.
     tables: GroupMap<TableTotals>,
-    /// With the true weights.
+    /// The statistics in real weights: of the stages that have ended, and of requests that were
+    /// added without sampling.
     keys: KeyStatistics,
-    /// The current stage of each table whose unit is above 1, with weights in that unit.
+    /// The statistics of each sampled table's current stage. Their weights are divided by that
+    /// stage's unit, and are scaled back into `keys` when the stage ends.
     stages: KeyStatistics,
 }
 
@@ -37,7 +42,8 @@ pub struct KeySampler {
 struct TableTotals {
     requests: u64,
     weight: u64,
-    /// The unit of the current stage is 2 to this power.
+    /// In the table's current sampling stage, weights are divided by 2 to this power. With 0 they
+    /// are exact.
     exponent: u32,
 }
 
@@ -83,7 +89,7 @@ impl KeySampler {
     }
 }
 
-/// Divides, and rounds up or down so that the mean of the results is exact.
+/// Divides, and rounds up or down at random, so that the expected result is the exact quotient.
 #[inline]
 pub fn divide_randomly(number: u64, divisor: u64, random: &mut SplitMix64) -> u64 {
     match divisor {

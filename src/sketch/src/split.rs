@@ -15,7 +15,8 @@ use crate::statistics::TableStatistics;
 /// the weight apart, unless a single key is heavier.
 const QUANTILE_STEPS: u32 = 2_000;
 
-/// If this many sampled requests are for the same key, that is no coincidence.
+/// If only a sample of the requests was counted, a key needs more than about this many sampled
+/// requests for its share to be trusted. Fewer could be chance.
 const MIN_SIGNIFICANT_SAMPLES: f64 = 10.0;
 
 /// Minimum share of a hot key.
@@ -32,15 +33,16 @@ pub struct WeightDistribution {
     known_share: f64,
 }
 
-/// A key and its position.
+/// A key, and the interval that it covers when the table's weight is laid out from 0 to 1 in the
+/// order of the keys.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Point {
     /// The key.
     pub key: RequestKey,
-    /// Share of all smaller keys.
+    /// The fraction of the table's weight that belongs to smaller keys.
     pub begin: f64,
-    /// Share of all keys up to this one. Equal to `begin` if the weight of this key is below the
-    /// resolution.
+    /// The fraction of the table's weight that belongs to this key and all smaller ones. It equals
+    /// `begin` if the key's own weight is too small to be measured.
     pub end: f64,
 }
 
@@ -52,8 +54,8 @@ impl Point {
 }
 
 impl WeightDistribution {
-    /// Merges the statistics of one table from several nodes. One of `sampling_interval` requests
-    /// was counted: 1 means all requests.
+    /// Merges the statistics of one table from several nodes. The nodes have counted one in every
+    /// `sampling_interval` requests, so 1 means all requests.
     pub fn of<'a>(
         tables: impl IntoIterator<Item = &'a TableStatistics>,
         sampling_interval: u64,
@@ -63,7 +65,8 @@ impl WeightDistribution {
         for statistics in tables {
             total = total.saturating_add(statistics.weight());
             match (&mut merged, statistics) {
-                // The distribution of this weight is unknown.
+                // This node has kept only its smallest key and the total weight. Merging that would
+                // discard the sketches of the other nodes, so it only lowers `known_share`.
                 (_, TableStatistics::MinKey(_)) => {}
                 (None, _) => merged = Some(statistics.clone()),
                 (Some(merged), _) => merged.merge(statistics),
@@ -93,12 +96,15 @@ impl WeightDistribution {
         &self.points
     }
 
-    /// The smallest share that is significant.
+    /// The smallest fraction of the table's weight that can be told from the error of the sketch
+    /// and of sampling.
     pub fn resolution(&self) -> f64 {
         self.resolution
     }
 
-    /// The share of the weight whose distribution is known. Positions are fractions of that part.
+    /// The fraction of the table's weight that the points describe. It is below 1 if a node has
+    /// kept only the total weight instead of a sketch. The positions of the points are relative to
+    /// the described weight.
     pub fn known_share(&self) -> f64 {
         self.known_share
     }
@@ -127,8 +133,9 @@ impl WeightDistribution {
         }
     }
 
-    /// Adds the next key, unless all weight is before it. Of several keys at the same position, the
-    /// heaviest remains.
+    /// Appends the point for a key, which must not be smaller than the previous one. A key that
+    /// begins at 1, after all weight, is left out. Of several keys that begin at the same position,
+    /// only the heaviest is kept.
     fn add(&mut self, key: RequestKey, begin: f64, end: f64) {
         let is_significant = end - begin > self.resolution;
         let end = if is_significant { end } else { begin };
@@ -176,8 +183,8 @@ pub fn hot_keys(distribution: &WeightDistribution) -> Vec<KeyShare> {
 pub struct SplitProposal {
     /// The beginning of each part but the first, ascending.
     pub boundaries: Vec<Boundary>,
-    /// The weight of the heaviest part relative to that of a part in a perfect split, which would
-    /// have the value 1.
+    /// The weight of the heaviest part, divided by the weight that each part would have in a
+    /// perfect split. 1 is the best possible value.
     pub imbalance: f64,
     /// Keys that are heavier than a part of a perfect split, the heaviest first. Splitting does
     /// not help against them.
@@ -189,7 +196,7 @@ pub struct SplitProposal {
 pub struct Boundary {
     /// The first key of the part.
     pub key: RequestKey,
-    /// The share of all smaller keys.
+    /// The fraction of the table's weight that belongs to keys before this boundary.
     pub position: f64,
 }
 
@@ -222,8 +229,9 @@ pub fn split(distribution: &WeightDistribution, requested_parts: usize) -> Split
     }
 }
 
-/// The keys that are heavier than an even part of the remaining weight, the heaviest first, with
-/// their indexes.
+/// Finds the keys that need a part of their own, and returns them with their indexes, the heaviest
+/// first. A key needs one if it is heavier than an even share of the weight that the heavier keys
+/// leave to the other parts.
 fn oversized_keys(points: &[Point], parts: usize) -> Vec<(usize, &Point)> {
     let mut keys: Vec<_> = points.iter().enumerate().collect();
     keys.sort_by(|(_, a), (_, b)| b.share().total_cmp(&a.share()));
@@ -281,7 +289,9 @@ fn key_ranges<'a>(points: &'a [Point], oversized: &[(usize, &Point)]) -> Vec<Key
     ranges
 }
 
-/// The smallest key that is greater than `key` and all longer keys that are truncated to it.
+/// The smallest key that is greater than `key`, or `None` if there is none. A key of the maximum
+/// length also stands for all longer keys that were truncated to it, so the result is greater than
+/// those too.
 fn successor(key: &RequestKey) -> Option<RequestKey> {
     let mut next = key.as_bytes().to_vec();
     if next.len() < MAX_KEY_LEN {
@@ -307,7 +317,8 @@ fn merge_lightest(ranges: &mut Vec<KeyRange<'_>>, max: usize) {
         };
         let merged = ranges.remove(index + 1);
         ranges[index].end = merged.end;
-        // All parts are taken, so that this range is not divided again.
+        // Merging ends with exactly `max` ranges, so no part is left with which this range could be
+        // divided. It needs no points.
         ranges[index].points = &[];
     }
 }
@@ -332,8 +343,9 @@ impl KeyRange<'_> {
         (self.end - self.begin) / self.parts as f64
     }
 
-    /// The beginning of each part, except that of the very first part of the table. Within the
-    /// range, these are the keys closest to the ideal positions.
+    /// The boundaries at which the parts of this range begin. The start of the whole table is not a
+    /// boundary. Inside the range, each boundary is the known key that is closest to an even
+    /// division.
     fn boundaries(&self) -> Vec<Boundary> {
         let first = self.first.clone().filter(|_| self.begin > 0.0);
         let first = first.map(|key| Boundary {
@@ -346,7 +358,8 @@ impl KeyRange<'_> {
             let ideal = self.begin + part as f64 * self.part_weight();
             let next = self.points.partition_point(|point| point.begin < ideal);
             let neighbours = self.points.iter().skip(next.saturating_sub(1)).take(2);
-            // In a sample, the first key of the range can be a point with a later position.
+            // In a sample of distinct keys, the range's first key can also be one of its points,
+            // with a position after `begin`. That key must not become a boundary twice.
             let is_after_first = |point: &Point| Some(&point.key) > self.first.as_ref();
             let unused = neighbours.filter(|point| point.begin > last && is_after_first(point));
             let closest = unused.min_by(|a, b| {

@@ -1,4 +1,9 @@
-//! Statistics of requested keys: [`KeyStatistics`] for all tables, [`TableStatistics`] for one.
+//! The statistics that a node collects about requested keys: [`KeyStatistics`] for all tables, and
+//! [`TableStatistics`] for one.
+//!
+//! They stay within a memory limit by giving up accuracy in steps. First the sketches become
+//! coarser, then a table keeps only its smallest key and its weight. Finally the lightest tables
+//! become *untracked*: only the sum of their weights is kept.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -45,9 +50,10 @@ pub struct KeyStatistics {
     tables: BTreeMap<ObjectId, TableStatistics>,
     /// Sum of the memory sizes of all tables.
     memory_size: usize,
-    /// Weight of the keys of tables that are not tracked.
+    /// The total weight of the tables for which there was no memory to keep statistics.
     untracked: u64,
-    /// Whether the tracked tables take all memory. If so, no further table is tracked.
+    /// Set once tables had to be dropped to stay within the memory limit. From then on, the weight
+    /// of any new table only goes to `untracked`.
     full: bool,
 }
 
@@ -81,7 +87,7 @@ impl KeyStatistics {
         self.mode
     }
 
-    /// The tracked tables.
+    /// The statistics of each table, except for tables that did not fit into the memory limit.
     pub fn tables(&self) -> &BTreeMap<ObjectId, TableStatistics> {
         &self.tables
     }
@@ -91,7 +97,8 @@ impl KeyStatistics {
         self.memory_size
     }
 
-    /// Weight of the keys of tables that are not tracked.
+    /// The total weight of the tables that are missing from [`tables`](Self::tables) because of the
+    /// memory limit.
     pub fn untracked(&self) -> u64 {
         self.untracked
     }
@@ -236,9 +243,9 @@ pub enum TableStatistics {
 /// The smallest key of a table, and the weight of all its keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MinKey {
-    /// The key.
+    /// The smallest key that was requested.
     pub key: RequestKey,
-    /// The weight.
+    /// The total weight of all keys of the table, not only of `key`.
     pub weight: u64,
 }
 

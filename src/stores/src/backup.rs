@@ -4,9 +4,9 @@
 //! [`export`] copies a store into a backup. [`BackupWriter`] and [`BackupReader`] encode and
 //! decode; they hold at most one block and one value in memory.
 //!
-//! Each checksum covers all preceding bytes of the file except other checksums. So it detects a
-//! block that is missing, moved or from another backup. (A CRC that also covers the previous CRC no
-//! longer depends on the bytes before it.)
+//! Each checksum covers all preceding bytes of the file, so it detects a block that is missing,
+//! moved or from another backup. Only the earlier checksums are left out: the CRC of some data
+//! followed by its own CRC is a constant, which would hide that data from all later checksums.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -18,7 +18,6 @@ use thiserror::Error;
 /// First bytes of a backup. A transfer in text mode would change them.
 const MAGIC: [u8; 8] = *b"\x89LHB\r\n\x1a\n";
 
-/// Version of the format.
 const VERSION: u32 = 1;
 
 /// Maximum size of a block before compression, in bytes.
@@ -57,8 +56,9 @@ impl BackupSummary {
 pub const RESTORE_ADVICE: &str = "The damage may include current values, so no backup can be made.\n\
     Use `leasehold restore` with an earlier backup.";
 
-/// Corrects an error that has prevented a backup, or would prevent one. The usual advice for damage
-/// is to make a backup.
+/// Replaces the advice in an error about damage with [`RESTORE_ADVICE`]. The usual advice is to
+/// repair the store by making a backup, which is useless if the error comes from making a backup or
+/// from opening the store.
 pub(crate) fn with_restore_advice(error: StoreError) -> StoreError {
     match error {
         StoreError::Damaged(reason) if reason.advice().is_some() => {
@@ -74,7 +74,7 @@ pub enum WriteError {
     /// The store can't be read, or an entry exceeds the limits of a backup.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The output failed.
+    /// Writing to the output has failed, for example because the disk is full.
     #[error("can't write the backup: {0}")]
     Output(#[from] io::Error),
 }
@@ -82,7 +82,7 @@ pub enum WriteError {
 /// Why a backup can't be read.
 #[derive(Debug, Error)]
 pub enum BackupReadError {
-    /// The input is something else.
+    /// The input does not begin with the magic bytes of a backup.
     #[error("this is not a backup of leasehold")]
     NotABackup,
     /// The backup has another version of the format.
@@ -102,12 +102,12 @@ pub enum BackupReadError {
         /// What is wrong.
         what: String,
     },
-    /// The input failed.
+    /// Reading from the input has failed with an I/O error.
     #[error("can't read the backup at byte {offset}: {source}")]
     Input {
         /// Number of bytes read before the error.
         offset: u64,
-        /// The error.
+        /// The error that the input has returned.
         source: io::Error,
     },
 }
@@ -127,8 +127,8 @@ pub fn export<W: Write>(
     Ok((summary, output))
 }
 
-/// The work of [`export`]. It is not generic, so that it is compiled in this crate, with
-/// optimisation.
+/// The body of [`export`]. A generic function would be compiled in the calling crate, which may be
+/// built without optimisation, so this one takes trait objects.
 fn write_entries(
     store: &dyn Metastorage,
     output: &mut dyn Write,
@@ -158,7 +158,7 @@ fn write_entries(
 /// Writes a backup to `W`. Each call of `W::write_all` receives a whole block.
 pub struct BackupWriter<W> {
     output: W,
-    /// Over all bytes written except checksums.
+    /// The running CRC-32 of all bytes written so far, except for the checksums themselves.
     checksum: crc32fast::Hasher,
     /// Uncompressed data of the current block.
     block: Vec<u8>,
@@ -166,10 +166,10 @@ pub struct BackupWriter<W> {
 }
 
 impl<W: Write> BackupWriter<W> {
-    /// Starts a backup of a store at `revision`.
+    /// Starts a backup of a store at `revision`, and writes its header.
     ///
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn new(output: W, revision: Revision) -> Result<Self, WriteError> {
         let mut writer = Self {
             output,
@@ -187,14 +187,16 @@ impl<W: Write> BackupWriter<W> {
         Ok(writer)
     }
 
-    /// Adds an entry. Keys must ascend, and no revision may exceed that of the backup.
+    /// Adds an entry. Keys must ascend, and the revisions of the entry must not exceed the revision
+    /// of the backup.
     ///
     /// # Errors
-    /// If the key or value exceeds the default [`Limits`], and those of the output.
+    /// If the key or value exceeds the default [`Limits`], or writing to the output fails.
     pub fn add(&mut self, entry: &Entry) -> Result<(), WriteError> {
         Limits::default().check_entry(entry)?;
         let mut head = Vec::with_capacity(entry.key.len() + 5 * reader::MAX_LEN);
-        // The cast keeps all 64 bits, and so does the varint.
+        // The varint encoder takes an i64. No bit is lost in the cast, so the reader can cast it
+        // back.
         let put = |head: &mut Vec<u8>, number: u64| reader::put(head, number as i64);
         put(&mut head, entry.key.len() as u64);
         head.extend_from_slice(&entry.key);
@@ -210,10 +212,10 @@ impl<W: Write> BackupWriter<W> {
         Ok(())
     }
 
-    /// Completes the backup. A reader rejects a backup without this end.
+    /// Writes the last block and the trailer. A reader rejects a backup that has no trailer.
     ///
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn finish(mut self) -> Result<(BackupSummary, W), WriteError> {
         self.flush_block()?;
         let mut trailer = 0_u32.to_le_bytes().to_vec();
@@ -260,13 +262,14 @@ impl<W: Write> BackupWriter<W> {
 
 /// Reads a backup and validates it completely. The input is not trusted.
 pub struct BackupReader<'a> {
-    /// Boxed, so that the reader is compiled in this crate, with optimisation.
+    /// Boxed, because a generic reader would be compiled in the calling crate, which may be built
+    /// without optimisation.
     input: Box<dyn Read + 'a>,
     /// Number of bytes read.
     offset: u64,
-    /// Over all bytes read except checksums.
+    /// The running CRC-32 of all bytes read so far, except for the checksums themselves.
     checksum: crc32fast::Hasher,
-    /// Start of the current block.
+    /// The offset in the input at which the current block starts, for error messages.
     block_offset: u64,
     /// Decompressed data, of which `consumed` bytes are already decoded.
     decompressed: Vec<u8>,
@@ -311,7 +314,8 @@ impl<'a> BackupReader<'a> {
                 Err(error) => return Err(error),
             }
         }
-        // Before the checksum: another version may have none here.
+        // The version is checked before the checksum, because another version of the format may
+        // have no checksum at this place.
         let version = u32::from_le_bytes(reader.read_array()?);
         if version != VERSION {
             return Err(BackupReadError::UnsupportedVersion(version));
@@ -357,7 +361,8 @@ impl<'a> BackupReader<'a> {
         Ok(Some(entry))
     }
 
-    /// Checks that a store can contain an entry after the previous ones.
+    /// Checks that a real store could have produced this entry: its key follows the previous key,
+    /// and its revisions and version number fit together.
     fn check_entry(&self, entry: &Entry) -> Result<(), BackupReadError> {
         let key = entry.key.escape_ascii();
         if self
@@ -372,7 +377,8 @@ impl<'a> BackupReader<'a> {
         if created == 0 {
             return Err(self.damaged(format!("key `{key}` was created at revision 0")));
         }
-        // A revision changes a key at most once, and both `created` and `modified` changed it.
+        // The version counts the puts. Each revision from `created` to `modified` made at most one,
+        // and these two revisions certainly made one.
         let max = modified - created + 1;
         if !(max.min(2)..=max).contains(&entry.version) {
             return Err(self.damaged(format!(

@@ -11,7 +11,7 @@ use thiserror::Error;
 /// How to connect to an etcd.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtcdOptions {
-    /// Members and key prefix.
+    /// The members of etcd, and the prefix below which the cluster keeps its keys.
     pub address: EtcdAddress,
     /// File with the certificates of trusted authorities. `None`: those of the system.
     pub cacert: Option<PathBuf>,
@@ -25,14 +25,15 @@ pub struct EtcdOptions {
     pub password_file: Option<PathBuf>,
     /// Time-out of a request, including all attempts.
     pub timeout: Duration,
-    /// Members whose database file is larger, in bytes, are defragmented once less than half of
-    /// the file is in use.
+    /// A member is defragmented only if its database file is larger than this number of bytes, and
+    /// less than half of the file is in use.
     pub defragment_above: u64,
 }
 
 impl EtcdOptions {
-    /// Options without TLS files and user. The time-out is 20 s: etcd itself gives up after 7 s,
-    /// and on a network with a latency of 4 s each step of a new connection takes as long.
+    /// Options without TLS files and without a user. The time-out is 20 s for two reasons: etcd
+    /// itself gives up on a request only after 7 s, and the store should work with a latency of 4
+    /// s, which each step of opening a connection then takes.
     pub fn new(address: EtcdAddress) -> Self {
         Self {
             address,
@@ -56,9 +57,10 @@ impl EtcdOptions {
 /// A user of etcd. The debug output hides the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// Name.
+    /// The name with which the client logs in.
     pub name: String,
-    /// Password.
+    /// The password that the process had at its start. [`EtcdOptions::password_file`] can supply a
+    /// newer one.
     pub password: String,
 }
 
@@ -96,7 +98,7 @@ pub struct AddressError {
 }
 
 impl EtcdAddress {
-    /// Whether a text has a scheme of etcd, valid or not.
+    /// Whether a text begins with `etcd:` or `etcds:`. The rest of it need not be a valid address.
     pub fn has_etcd_scheme(text: &str) -> bool {
         text.starts_with("etcd:") || text.starts_with("etcds:")
     }
@@ -107,7 +109,7 @@ impl FromStr for EtcdAddress {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let invalid = |reason: &str| AddressError {
-            // The part before an @ may contain a password.
+            // The part before an @ may contain a password, so it is left out of the message.
             address: text.rsplit('@').next().unwrap_or_default().to_owned(),
             reason: reason.to_owned(),
         };

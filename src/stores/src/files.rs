@@ -1,5 +1,7 @@
-//! Creates and replaces files so that they survive a power failure, and keep what the operator has
-//! set up for them.
+//! Creates and replaces files so that a power failure leaves either the old file or the complete
+//! new one. A replaced file keeps what the operator has set up for it: its owner, its permissions
+//! and any symbolic link to it. The sled store and the commands that write output files use these
+//! functions.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,7 +15,8 @@ const MAX_LINKS: usize = 40;
 /// Maximum size of a file for [`read_small_file`], bytes.
 const MAX_SMALL_FILE_BYTES: u64 = 4 << 20;
 
-/// Who may read a file that replaces no other. It has no effect on Windows.
+/// Who may read a newly created file. A file that replaces another one keeps the permissions of the
+/// old file instead. This has no effect on Windows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Readers {
     /// Only its owner.
@@ -62,8 +65,8 @@ impl AtomicFile {
     /// Syncs the file, gives it its name, and syncs its directory. Returns its size, bytes.
     ///
     /// # Errors
-    /// If one of these steps fails. Unless `may_replace`, [`ErrorKind::AlreadyExists`] if a file
-    /// has that name.
+    /// If one of these steps fails. The error is [`ErrorKind::AlreadyExists`] if a file has that
+    /// name already and `may_replace` is false.
     pub fn commit(self, may_replace: bool) -> io::Result<u64> {
         let file = self.temporary.as_file();
         file.sync_all()?;
@@ -176,8 +179,8 @@ pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
     let old = fs::metadata(from)?;
     let file = File::open(to)?;
     let new = file.metadata()?;
-    // The owner of the directory must not become the owner of another file by placing a link to it
-    // there.
+    // The owner of the directory could have swapped the new file for a link to a file of another
+    // user. Changing the owner would then hand that file over.
     let entry = fs::symlink_metadata(to)?;
     if entry.dev() != new.dev() || entry.ino() != new.ino() || (new.is_file() && new.nlink() > 1) {
         return Err(io::Error::other("the new file was replaced by a link"));
@@ -192,7 +195,8 @@ pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
             io::Error::new(error.kind(), message)
         })?;
     }
-    // Some file systems have no attributes, and some attributes can be set only by the system.
+    // Errors are ignored, because some file systems have no attributes, and some attributes can be
+    // set only by the system.
     for name in xattr::list_deref(from).into_iter().flatten() {
         if let Ok(Some(value)) = xattr::get_deref(from, &name) {
             let _ = file.set_xattr(&name, &value);
@@ -259,7 +263,8 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
 /// Directories that this process has created. Those that are still empty are removed on drop.
 #[derive(Debug)]
 pub struct NewDirectories {
-    /// The innermost one is the first.
+    /// The created directories, from the innermost outwards, which is the order in which they can
+    /// be removed.
     paths: Vec<PathBuf>,
 }
 
@@ -290,7 +295,7 @@ impl NewDirectories {
 impl Drop for NewDirectories {
     fn drop(&mut self) {
         for path in &self.paths {
-            // This fails for a directory that has files.
+            // `remove_dir` fails for a directory that has files, so such a directory stays.
             let _ = fs::remove_dir(path);
         }
     }

@@ -1,5 +1,6 @@
-//! Checks of links. The owner of a directory can put any link there, which must not make a command
-//! of root read or change the file of another user.
+//! Checks of symbolic and hard links, which are made before a file of a store or a data directory
+//! is opened. The owner of a directory can put any link there. If root then runs a command on that
+//! directory, the link must not make the command read or change the file of another user.
 //!
 //! Owners are compared only on Unix.
 
@@ -82,9 +83,12 @@ pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a path that is written in the file `source` may be read. Such a path works like a link.
-/// So if another user than root owns `source`, the modes must show that this user could read the
-/// target too.
+/// Whether this process may read `path`, which it has found in the content of another file, such as
+/// the token file that `instance.json` names. `source` is the metadata of that other file.
+///
+/// Whoever wrote the path could point it at a secret of another user, as with a link. So unless
+/// `source` belongs to root or to the user of this process, the permissions of `path` and its
+/// parents must show that the owner of `source` could read it too.
 #[cfg(unix)]
 pub fn may_read_for(source: &Metadata, path: &Path) -> bool {
     const READ: u32 = 0o4;

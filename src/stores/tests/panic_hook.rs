@@ -1,5 +1,6 @@
-//! The sled store and the panic hook. The hook belongs to the whole process, so this test has a
-//! binary of its own.
+//! Tests that a panic of sled on a damaged file is returned as an error, and that the process's
+//! panic hook can recognise it. The hook belongs to the whole process, so this test has a binary of
+//! its own.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::disallowed_methods, reason = "this test acts as a program")]
@@ -26,7 +27,7 @@ fn panic_of_sled_is_damage_and_reaches_the_hook_of_the_program() {
         ..SledOptions::default()
     };
     let result = SledStore::open(directory.path(), options);
-    // The default hook prints the failures of this test.
+    // Restore the default hook, so that a failed assertion below is printed.
     drop(panic::take_hook());
 
     let error = result.unwrap_err();

@@ -1,4 +1,5 @@
-//! The encoding of text files, and the characters that must not reach a terminal.
+//! Helpers for text from outside. They convert input files from UTF-16, find the line number for an
+//! error, and escape the characters that must not reach a terminal.
 
 use std::borrow::Cow;
 
@@ -13,8 +14,8 @@ pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
         _ => return Cow::Borrowed(bytes),
     };
     let units = pairs.iter().copied().map(from_bytes);
-    // A batch in `naive` begins with its number of leases, which can look like such a text. It
-    // contains zeros.
+    // A batch in `naive` begins with its number of leases, which can look like the start of UTF-16
+    // text. But unlike text, such a batch contains zero units.
     if units.clone().any(|unit| unit == 0) {
         return Cow::Borrowed(bytes);
     }
@@ -33,10 +34,11 @@ pub fn line_at(text: &[u8], offset: usize) -> usize {
     1 + (0..offset).filter(ends_line).count()
 }
 
-/// Escapes the characters that a terminal would execute, except for those in `kept`. JSON keeps its
-/// meaning.
+/// Escapes the characters that a terminal would execute, except for those in `kept`. This is needed
+/// because stored names and the names of files can contain any character.
 ///
-/// Stored names and the names of files can contain any character.
+/// It can be applied to JSON too: the raw control characters that JSON allows in a string become
+/// JSON's own `\u` escapes.
 pub fn escape_control<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     let is_escaped = |c: char| (c.is_control() || changes_direction(c)) && !kept.contains(&c);
     if !text.contains(is_escaped) {
@@ -49,7 +51,8 @@ pub fn escape_control<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
         } else if c < ' ' {
             escaped.extend(c.escape_default());
         } else {
-            // The strings of JSON can contain these characters, so they get the notation of JSON.
+            // JSON allows these characters unescaped in a string. We use JSON's notation for them,
+            // so that JSON output stays valid.
             escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
         }
     }

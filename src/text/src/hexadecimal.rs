@@ -1,4 +1,4 @@
-//! Bytes as hexadecimal digits.
+//! Decodes hexadecimal text, such as the keys and values in a dump of Ignite's metastorage.
 
 /// Decodes pairs of digits, in upper or lower case. It has no branch per digit, because it handles
 /// each byte of a dump.
@@ -16,7 +16,8 @@ pub fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
     let (pairs, []) = digits.as_chunks() else {
         return Err("has an odd number of digits");
     };
-    // Letters have bit 6 set, and `A` and `a` end with 1.
+    // In ASCII, the low four bits of a digit are its value. Those of `A` to `F` and `a` to `f` are
+    // 1 to 6, and only letters have bit 6 set, so they get 9 added.
     let value = |digit: u8| (digit & 0xF) + 9 * (digit >> 6);
     let byte = |&[high, low]: &[u8; 2]| value(high) << 4 | value(low);
     Ok(pairs.iter().map(byte).collect())

@@ -34,7 +34,7 @@ pub enum JsonLinesError {
     Batch(#[from] BatchError),
 }
 
-/// Writes the leases of a batch. Each call of `out` gets a whole line.
+/// Writes each lease of a batch as one line of JSON. Each write to `out` is a whole line.
 pub fn write(out: &mut dyn Write, batch: &LeaseBatch) -> io::Result<()> {
     let mut line = Vec::new();
     for lease in batch.leases() {
@@ -70,8 +70,8 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
     Ok(LeaseBatch::from_leases(&parser.leases)?)
 }
 
-/// A warning if the parsed leases are probably a mistake. They are not refused, because `decode`
-/// prints them for a valid batch.
+/// A warning if the parsed batch is empty, or has a time outside the years 2000 to 2099. That is
+/// probably a mistake, but no error, because `encode` must accept everything that `decode` prints.
 pub fn warning(batch: &LeaseBatch) -> Option<String> {
     if batch.is_empty() {
         return Some("there are no leases".to_owned());
@@ -93,7 +93,8 @@ struct Parser<'a> {
     /// The part of `text` that is not read yet. It never begins with white space.
     rest: &'a [u8],
     leases: Vec<Lease>,
-    /// The offset of each group's lease.
+    /// Where in `text` the lease of each partition begins, so that the error for a duplicate can
+    /// name its first line.
     offsets: GroupMap<usize>,
 }
 
@@ -115,7 +116,8 @@ impl Parser<'_> {
 
     fn read_lease(&mut self) -> Result<(), JsonLinesError> {
         let mut values = Deserializer::from_slice(self.rest).into_iter::<Lease>();
-        // The deserializer would also accept an array of values.
+        // We require a `{`, because serde would also accept a lease as an array of its field
+        // values.
         let (Some(b'{'), Some(lease)) = (self.rest.first(), values.next()) else {
             let why = if strip_bom(self.rest) == self.rest {
                 "not a JSON object: write the leases as `leasehold decode` does"
@@ -163,8 +165,8 @@ impl Parser<'_> {
         JsonLinesError::InvalidLine { line, reason }
     }
 
-    /// The error for the next lease. It names the line on which the lease begins, and for wrong
-    /// syntax the exact position.
+    /// Converts serde's error about the lease at the start of `rest`. The result names the line on
+    /// which that lease begins, and for a syntax error also the exact position.
     fn json_error(&self, error: &serde_json::Error) -> JsonLinesError {
         let message = error.to_string();
         let message = message.split(" at line ").next().unwrap_or_default();

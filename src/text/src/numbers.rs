@@ -1,4 +1,5 @@
-//! Decimal numbers, ratios and sizes.
+//! Formats decimal numbers, ratios, sizes and measured times, so that all reports round and word
+//! them in the same way.
 
 use leasehold_metadata::counted::count;
 
@@ -39,8 +40,9 @@ pub fn factor(ratio: f64) -> String {
     format!("{number}×")
 }
 
-/// Compares a value with a baseline, with a ratio that is never below 1. `less` or `more` follows
-/// the ratio. `None` if the values are about equal.
+/// Describes a value relative to a baseline, such as `4.5× faster`. The word is `less` if the value
+/// is below the baseline, and otherwise `more`, so the printed ratio is never below 1. `None` if
+/// the two are about equal.
 fn compare(value: f64, baseline: f64, less: &str, more: &str) -> Option<String> {
     let (ratio, word) = if value < baseline {
         (baseline / value, less)

@@ -1,5 +1,7 @@
-//! Size records and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a
-//! function writes only a part of the output.
+//! Writes the CSV and JSON output of `leasehold sizes`. It lists either size records, one for each
+//! batch, or *buckets*, which sum up the size records of a period.
+//!
+//! Size records are read in pages, so the functions for them write one page at a time.
 
 use std::io::{self, Write};
 
@@ -8,7 +10,8 @@ use leasehold_metadata::records::sizes::{ComparedFormats, SizeBucket};
 
 use crate::time::rfc3339;
 
-/// The last columns of both kinds of CSV.
+/// The columns that compare the formats. Both the CSV of size records and that of buckets end with
+/// them.
 const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,columnar_is_estimate,\
     naive_encode_us,naive_decode_us,compact_encode_us,compact_decode_us,columnar_encode_us,columnar_decode_us";
 
@@ -19,24 +22,24 @@ pub fn csv_header() -> String {
     )
 }
 
-/// Writes one line of CSV for each row.
-pub fn write_csv(out: &mut dyn Write, rows: &[SizeRecord]) -> io::Result<()> {
+/// Writes one line of CSV for each size record.
+pub fn write_csv(out: &mut dyn Write, size_records: &[SizeRecord]) -> io::Result<()> {
     let mut text = Vec::new();
-    for row in rows {
+    for size_record in size_records {
         write!(
             text,
             "{},{},{},{},{},{},{},{},{}",
-            row.revision,
-            rfc3339(row.time),
-            row.cause,
-            row.leases,
-            row.changed,
-            row.format,
-            row.stored_bytes,
-            row.naive_bytes,
-            row.record_bytes
+            size_record.revision,
+            rfc3339(size_record.time),
+            size_record.cause,
+            size_record.leases,
+            size_record.changed,
+            size_record.format,
+            size_record.stored_bytes,
+            size_record.naive_bytes,
+            size_record.record_bytes
         )?;
-        write_format_columns(&mut text, row.formats)?;
+        write_format_columns(&mut text, size_record.formats)?;
     }
     out.write_all(&text)
 }
@@ -83,20 +86,20 @@ fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Res
     writeln!(text)
 }
 
-/// Writes the rows as elements of a JSON array, each on a new line. `is_first_page` says that the
-/// array has no element yet.
+/// Writes size records as elements of a JSON array, each on a new line. `is_first_page` says that
+/// the array has no element yet.
 pub fn write_json_elements(
     out: &mut dyn Write,
-    rows: &[SizeRecord],
+    size_records: &[SizeRecord],
     is_first_page: bool,
 ) -> io::Result<()> {
     let mut text = Vec::new();
-    for (index, row) in rows.iter().enumerate() {
+    for (index, size_record) in size_records.iter().enumerate() {
         if index > 0 || !is_first_page {
             text.push(b',');
         }
         text.push(b'\n');
-        serde_json::to_writer(&mut text, row)?;
+        serde_json::to_writer(&mut text, size_record)?;
     }
     out.write_all(&text)
 }

@@ -1,4 +1,5 @@
-//! The layout of a table: the widths and the alignment of its columns.
+//! Lays out the tables that the commands print. Each column is as wide as its widest cell, and is
+//! aligned left or right.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -54,7 +55,8 @@ pub fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -
     Ok(())
 }
 
-/// A name with a line break or another control character must not change the layout.
+/// Escapes the control characters in a cell, so that a name with a line break can't break the
+/// layout.
 fn escape_cell(cell: String) -> String {
     match escape_control(&cell, &[]) {
         Cow::Borrowed(_) => cell,
@@ -79,8 +81,8 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> St
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the
-/// optional ones: `table` then gets false.
+/// Returns `table(true)`, the table with its optional columns, if that is at most 80 characters
+/// wide. Otherwise returns `table(false)`.
 pub fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
     let wide = table(true);
     if wide.lines().all(|line| line.chars().count() <= 80) {

@@ -1,4 +1,5 @@
-//! Durations and points in time.
+//! Formats and parses durations and points in time, for the commands and the HTTP API. All printed
+//! times are in UTC.
 
 use std::fmt;
 use std::ops::Range;
@@ -73,10 +74,11 @@ pub fn relative_time(time: ClusterTime, now: ClusterTime) -> String {
     }
 }
 
-/// The time of a number in a flag, a URL or a file, if that is in the years 2000 to 2099.
+/// Converts Unix milliseconds that a user has given in a flag, a URL or a file. `None` unless the
+/// time is in the years 2000 to 2099.
 ///
-/// Any other number probably has another unit, or is a date without separators such
-/// as 202603200946.
+/// Any other number probably has another unit, or is a date without separators such as
+/// 202603200946.
 pub fn plausible_time(unix_millis: u64) -> Option<ClusterTime> {
     PLAUSIBLE_MILLIS
         .contains(&unix_millis)
@@ -230,7 +232,8 @@ mod tests {
         ] {
             let time = ClusterTime::from_millis(time);
             assert_eq!(text.parse(), Ok(PastTime::At(time)), "{text}");
-            // Commands send this text to an instance.
+            // A command sends the printed form of a time to the HTTP API, so that form must parse
+            // to the same time.
             assert_eq!(
                 PastTime::At(time).to_string().parse(),
                 Ok(PastTime::At(time))

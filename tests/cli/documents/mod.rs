@@ -1,6 +1,7 @@
 //! The commands in the documentation, typed as they stand there. docs/CONTRIBUTING.md has the rules
 //! for documents.
 
+mod comments;
 mod comparison;
 mod links;
 mod session;

@@ -8,13 +8,15 @@ use clap::{Arg, ArgMatches, Command};
 
 const PREFIX: &str = "LEASEHOLD_";
 
-/// Flags that select a cluster. A command without a server takes the first one that has a value.
+/// The flags that select a cluster, in order of precedence. A command that is not one of the
+/// [`SERVERS`] uses only the first of them that has a value.
 const SOURCES: &[&str] = &["url", "store", "data"];
 
-/// Flags that a command without a server needs only with `--url`.
+/// The flags for a token and for TLS. A command that is not one of the [`SERVERS`] needs them only
+/// to connect to a `--url`.
 const CREDENTIALS: &[&str] = &["token-file", "cert-file", "key-file", "trusted-ca-file"];
 
-/// Flags that have a variable only in [`SERVERS`].
+/// Flags that have an environment variable only in the commands that run a server ([`SERVERS`]).
 const SERVER_FLAGS: &[&str] = &[
     "listen",
     "driver",
@@ -33,7 +35,9 @@ const SERVER_FLAGS: &[&str] = &[
 
 const SERVERS: &[&str] = &["run", "driver", "node"];
 
-/// Commands that also work without a cluster. A variable must not change what they compute.
+/// Commands that also work without an existing cluster. They ignore `LEASEHOLD_URL`,
+/// `LEASEHOLD_STORE` and `LEASEHOLD_DATA`, because a variable that was set for other commands must
+/// not change what they compute.
 const WITHOUT_SOURCE: &[&str] = &[
     "check",
     "plan",
@@ -43,7 +47,8 @@ const WITHOUT_SOURCE: &[&str] = &[
     "store-bench",
 ];
 
-/// Gives the flags of a command their variables. The help has their names, and never their values.
+/// Lets a command read its flags from environment variables, for example `--url` from
+/// `LEASEHOLD_URL`. The help shows the names of the variables, but never their values.
 pub(crate) fn add_variables(command: Command) -> Command {
     let name = command.get_name();
     let is_server = SERVERS.contains(&name);
@@ -59,7 +64,8 @@ pub(crate) fn add_variables(command: Command) -> Command {
             return flag;
         }
         let variable = format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"));
-        // A shortened `-h` has no room for them.
+        // If the flag has a separate text for `--help`, only that text names the variable, to keep
+        // `-h` short.
         let flag = match flag
             .get_long_help()
             .map(|help| format!("{help} [env: {variable}]"))
@@ -71,7 +77,8 @@ pub(crate) fn add_variables(command: Command) -> Command {
     })
 }
 
-/// Removes the variables that are empty, or do not fit the arguments of this process.
+/// Makes clap ignore the environment variables that are empty, or that conflict with the command
+/// line of this process. To find those, it first parses the command line without any variables.
 pub(crate) fn remove_unused(program: Command) -> Command {
     if !std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with(PREFIX)) {
         return program;
@@ -102,7 +109,8 @@ pub(crate) fn remove_unused(program: Command) -> Command {
     })
 }
 
-/// The flags that take their value from the environment. `matches` has the command line alone.
+/// The names of the flags that take their value from the environment. `matches` is the command
+/// line, parsed without environment variables.
 fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str> {
     let (given, others): (Vec<_>, Vec<_>) = command.get_arguments().partition(|flag| {
         matches.ids().any(|id| {
@@ -121,7 +129,8 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
     });
     let mut used: Vec<_> = usable.map(long).collect();
     if !SERVERS.contains(&command.get_name()) {
-        // With sled, the data directory selects the cluster.
+        // `LEASEHOLD_STORE` selects a cluster only if it names an etcd. With sled, the data
+        // directory selects the cluster.
         let is_etcd = std::env::var(format!("{PREFIX}STORE"))
             .is_ok_and(|store| !matches!(&*store, "sled" | "memory"));
         used.retain(|name| *name != "store" || is_etcd);

@@ -1,4 +1,7 @@
 //! [`NamedFiles`]: the files that a command uses, which its outputs must not replace.
+//!
+//! A command that writes a file passes these paths to `output_file::check`, so that even `--force`
+//! can't overwrite one of its own inputs.
 
 use std::path::{Path, PathBuf};
 
@@ -67,7 +70,8 @@ impl NamedFiles {
         }));
     }
 
-    /// The paths of all arguments but those with these ids.
+    /// The paths of all arguments except `arguments`, which are given by their clap ids. A command
+    /// leaves out its output argument to get the files that the output must not replace.
     pub(crate) fn except(&self, arguments: &[&str]) -> Vec<&Path> {
         self.0
             .iter()

@@ -1,6 +1,7 @@
-//! Flags that select the REST API of Apache Ignite 3.
+//! The flags with which `leasehold import` connects to the REST API of Apache Ignite 3.
 //!
-//! clap prints the values that it refuses. So those that can have a password are parsed here.
+//! When clap refuses a value, it prints that value. The URL and the user can contain a password, so
+//! clap takes them as plain strings, and this module parses them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,7 +36,8 @@ pub(crate) struct IgniteArgs {
 }
 
 impl IgniteArgs {
-    /// The API of `--ignite`, if that is given. Sends no request.
+    /// A client for the REST API at `--ignite`, or `None` without that flag. It sends no request
+    /// yet.
     pub(crate) fn api(&self) -> Result<Option<RestApi>, CommandError> {
         let usage = |why: &str| Err(CommandError::Usage(why.to_owned()));
         let url = match &self.ignite {
@@ -70,7 +72,8 @@ impl IgniteArgs {
         Ok(Some(RestApi::new(url, user, &tls, self.timeout)))
     }
 
-    /// The name and the password.
+    /// Returns the user name and the password. The password comes from `--user NAME:PASSWORD`, or
+    /// else from `--password-file`, or else from the environment.
     fn login<'a>(&self, user: &'a str) -> Result<(&'a str, String), CommandError> {
         let login = match (user.split_once(':'), &self.password_file) {
             (Some((name, password)), _) => Some((name, password.to_owned())),

@@ -1,4 +1,7 @@
 //! `--leases`: the size of a cluster as one number.
+//!
+//! The settings of a cluster have no such number, so this module turns it into a number of tables
+//! and of partitions per table. An *object* here is a table or a distribution zone.
 
 use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::Catalog;
@@ -18,7 +21,8 @@ pub(crate) struct LeasesArgs {
     leases: Option<u32>,
 }
 
-/// The tables, or the distribution zones if only those have leases.
+/// The objects whose number or size `--leases` changes: the tables, or the distribution zones if
+/// only those have leases.
 struct Objects {
     kind: GroupKind,
     /// Name of the setting for their number.
@@ -94,8 +98,9 @@ impl LeasesArgs {
         self.leases.is_some()
     }
 
-    /// Adds the flags that `--leases` stands for to the `given` settings. What these leave open is
-    /// taken from the `stored` cluster.
+    /// Turns `--leases` into a number of tables and of partitions, and adds both to `given` as if
+    /// they were flags. Settings that the user has not given are taken from the `stored` cluster,
+    /// if there is one.
     pub(crate) fn apply(
         &self,
         given: &mut Settings,
@@ -109,7 +114,8 @@ impl LeasesArgs {
         });
         let before = Objects::of(&settings.to_config()?);
         let mut layer = given.clone();
-        // A stored cluster may have been created with other partitions than those of its scenario.
+        // The stored cluster may have been created with another number of partitions than its
+        // scenario names. The stored number then takes precedence over the scenario's.
         if stored.is_some() && given.origin(before.partitions_key) <= Origin::File {
             layer.remove(before.partitions_key);
         }
@@ -117,8 +123,9 @@ impl LeasesArgs {
         let mut objects = Objects::of(&settings.to_config()?);
         objects.resize(leases, given).map_err(CommandError::Usage)?;
 
-        // The tables of a stored cluster can differ in size, so their number does not follow from
-        // the leases.
+        // The stored cluster already has the requested number of leases, so keep its size. Its
+        // tables can differ in size, so the division above could have given another number of
+        // tables.
         if let Some(tables) = stored.map(Catalog::tables)
             && tables.group_count() == leases
             && given.origin(objects.count_key) < Origin::Flag

@@ -3,7 +3,6 @@
 
 pub(crate) mod environment;
 pub(crate) mod files;
-pub(crate) mod given;
 pub(crate) mod ignite;
 pub(crate) mod leases;
 pub(crate) mod operations;
@@ -12,6 +11,7 @@ pub(crate) mod shell;
 pub(crate) mod store;
 pub(crate) mod tls;
 pub(crate) mod usage;
+pub(crate) mod user_settings;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ use crate::output::{CommandError, Context, warn};
 /// Default port of `leasehold run`.
 const DEFAULT_PORT: u16 = 7117;
 
-/// Parses a name into the value of `all` that has it. The help lists the names.
+/// A clap parser that accepts the name of one of the values in `all`. The help lists these names.
 pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
     all: [T; N],
     name: fn(T) -> &'static str,
@@ -100,7 +100,8 @@ impl AccessArgs {
         Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
     }
 
-    /// The flags that a node needs for this server, each after a space.
+    /// The token and TLS flags that `leasehold node` needs to connect to this server, for a
+    /// suggested command line. Each flag is preceded by a space.
     pub(crate) fn node_flags(&self) -> String {
         let token = self
             .tokens
@@ -133,8 +134,9 @@ impl AccessArgs {
     }
 }
 
-/// Permissions for requests to an address. An address that other machines can reach requires
-/// tokens or client certificates, and causes a warning without TLS.
+/// Loads the tokens and TLS files for a server that listens on `listen`. If other machines can
+/// reach that address, it fails without tokens or client certificates, and it warns if there is no
+/// TLS.
 pub(crate) fn access_for_address(
     listen: SocketAddr,
     tokens: &TokenArgs,
@@ -238,7 +240,6 @@ fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {
     CommandError::Failed(format!("can't listen on {requested}: {error}{hint}"))
 }
 
-/// Reads a token file.
 pub(crate) fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
     BearerTokens::load(file)
         .map_err(|error| CommandError::Usage(format!("can't read the token file {error}")))
@@ -262,7 +263,8 @@ pub(crate) struct ProtocolArgs {
 }
 
 impl ProtocolArgs {
-    /// The versions to offer: `default`, as limited by the flags.
+    /// The versions of the exchange protocol that this process offers to its peers: `default`,
+    /// unless a flag limits them.
     pub(crate) fn versions(&self, default: VersionRange) -> VersionRange {
         match (self.exchange_version, self.max_exchange_version) {
             (Some(only), _) => VersionRange {
@@ -288,7 +290,6 @@ fn parse_version(text: &str) -> Result<Version, String> {
     supported.ok_or_else(|| format!("this release supports the versions {SUPPORTED_VERSIONS}"))
 }
 
-/// Parses a revision of a store.
 pub(crate) fn parse_revision(text: &str) -> Result<u64, String> {
     let revision = text.parse().ok().filter(|revision| *revision > 0);
     revision.ok_or_else(|| "a revision is a whole number from 1".to_owned())

@@ -1,4 +1,8 @@
 //! `--do`: the operations that `run` and `check` add to a scenario.
+//!
+//! An operation is a fault or another action at a given time, such as `crash-node node2 at 30s`.
+//! This module parses the operations, gives a time to those without one, and refuses those that
+//! could have no effect.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -11,7 +15,8 @@ use leasehold_sim::first_renewal;
 
 use crate::output::{CommandError, short_duration, warn};
 
-/// Name in messages of the scenario that has only the operations of `--do`.
+/// The name that messages use for the scenario if the user has named none, and has only given
+/// operations with `--do`.
 pub(crate) const UNNAMED: &str = "what-if";
 
 /// The advice for an operation that would happen after the end of the run.
@@ -28,8 +33,8 @@ pub(crate) struct OperationArgs {
 }
 
 impl OperationArgs {
-    /// Adds the operations to the end of those of a scenario. No operation runs from the time `end`
-    /// on, and the error for a later one gives the `advice`.
+    /// Appends the operations of `--do` to the scenario. An operation at or after `end` would never
+    /// run, so it is refused with an error that ends with `advice`.
     pub(crate) fn add_to(
         &self,
         scenario: &mut Scenario,
@@ -79,18 +84,21 @@ fn invalid(text: &str, reason: impl Display) -> CommandError {
     CommandError::Usage(format!("--do '{text}': {reason}"))
 }
 
-/// The time of an operation without `at`, at which the partitions are served.
+/// The time for an operation without `at`. It is late enough that all partitions are served by
+/// then.
 fn default_time(scenario: &Scenario) -> Duration {
     match scenario.initial_state {
         // A new cluster has no leases yet.
         None => Budgets::of(scenario)
             .recovery
             .next_multiple_of(Duration::from_secs(1)),
-        // A driver must become active first, and nodes with connections must confirm
-        // its term.
+        // The cluster starts with leases, but a driver must become active first, and connected
+        // nodes must confirm its term. So the operation waits for the second renewal.
         Some(_) => {
             let renewal = first_renewal(scenario) + scenario.timings.renewal_interval();
-            // A node of Ignite that stops before this renewal has its shortest outage.
+            // In the model of Ignite, a node that stops just before this renewal causes the
+            // shortest possible outage. To avoid that best case, the operation comes just after the
+            // renewal.
             if scenario.world_rules().nodes_watch_store {
                 renewal + MILLISECOND
             } else {

@@ -1,5 +1,9 @@
 //! The flags of `run`, `init`, `driver`, `check`, `plan` and `compare` that are settings of a
 //! scenario.
+//!
+//! The settings themselves are defined in other crates, each as a `Key` with a name and a help
+//! text. This module decides which command has a flag for which key, and adds these flags to clap
+//! at run time.
 
 use std::path::{Path, PathBuf};
 
@@ -23,11 +27,11 @@ const WITH_STORE: &[&str] = &["run", "init", "driver", "check", "plan"];
 /// The commands with a simulated network.
 const SIMULATIONS: &[&str] = &["check", "plan"];
 
-/// The flag of a setting. It has the name of the setting.
+/// Describes the command-line flag of a setting. The flag has the same name as the setting.
 struct Flag {
     /// Name of its value in the help.
     value_name: &'static str,
-    /// The commands that have it.
+    /// The commands that have this flag.
     commands: &'static [&'static str],
 }
 
@@ -70,7 +74,8 @@ fn describe_default(command: &str, key: &Key, defaults: &Value) -> String {
         (_, "layout") => "delta with columnar, else full".to_owned(),
         _ => key.text(defaults),
     };
-    // The default scenario of `check` has a small cluster, and draws most other settings.
+    // The default scenario of `check` sets its own small cluster, and chooses most other settings
+    // at random, so the usual default seldom applies.
     if command == "check" {
         format!("the scenario's value, or {default}")
     } else {
@@ -171,7 +176,8 @@ fn is_file_name(latency: &str) -> bool {
         || !(latency.contains('=') || humantime::parse_duration(latency).is_ok())
 }
 
-/// The percentiles in a report of `store-bench`.
+/// Reads the write latency from a JSON report of `store-bench`, and returns it as a value for
+/// `--store-latency`.
 fn read_latency(file: &str) -> Result<String, String> {
     let text = read_text(Path::new(file), MAX_SETTINGS_BYTES).map_err(|error| {
         format!("it is not a duration such as 20ms, and can't be read as a file: {error}")

@@ -1,11 +1,14 @@
-//! Arguments for the commands that a report suggests.
+//! Builds the command lines that reports suggest to the user, such as the command that replays a
+//! seed. Values are quoted and long lines are wrapped, so that the user can paste the text into a
+//! shell.
 
 use std::path::Path;
 
 /// The directory that commands use without `--data`.
 pub(crate) const DEFAULT_DATA: &str = "leasehold-data";
 
-/// The flag that selects a data directory, after a space. It is empty for the default directory.
+/// Formats ` --data DIR` for a suggested command, with a leading space. Returns an empty text for
+/// the default directory.
 pub(crate) fn data_flag(data: &Path) -> String {
     if data == Path::new(DEFAULT_DATA) {
         String::new()
@@ -14,9 +17,11 @@ pub(crate) fn data_flag(data: &Path) -> String {
     }
 }
 
-/// A flag and its value for a shell command, after a space.
+/// Formats ` --name value` for a suggested command, with a leading space, so that the result can be
+/// appended.
 pub(crate) fn flag(name: &str, value: &str) -> String {
-    // As an argument of its own, such a value would be taken for another flag.
+    // A value that begins with `-` needs the `=`, because it would otherwise be taken for another
+    // flag.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!(" --{name}{separator}{}", quoted(value))
 }
@@ -34,7 +39,7 @@ pub(crate) fn quoted(argument: &str) -> String {
 /// A command in lines of at most 80 columns that a shell joins again. A line breaks only before a
 /// flag, and never within quotes.
 pub(crate) fn wrapped_command(command: &str) -> String {
-    /// Leaves room for the backslash.
+    /// 80 columns, minus the space and the backslash that continue a line.
     const MAX_WIDTH: usize = 78;
     let mut lines = vec![String::new()];
     for part in split_before_flags(command) {

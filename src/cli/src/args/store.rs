@@ -62,7 +62,7 @@ pub(crate) struct BenchTarget {
 }
 
 impl BenchTarget {
-    /// `None` for sled.
+    /// The options for connecting to the etcd of `--store`, or `None` if the store is sled.
     pub(crate) fn etcd_options(&self) -> Result<Option<EtcdOptions>, CommandError> {
         match &self.store {
             StoreChoice::Etcd(address) => self.etcd.options(address).map(Some),
@@ -209,7 +209,7 @@ impl EtcdSource {
         }
     }
 
-    /// Opens it.
+    /// Connects to the etcd of `--store`. Returns `None` without that flag.
     pub(crate) fn open(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
         let opened = self
             .kind()?
@@ -255,7 +255,8 @@ impl EtcdArgs {
             })?;
         }
         options.user = self.user()?;
-        // A password in --user overrides the file.
+        // The etcd client reads the password file again for each login, so it gets the file only if
+        // the password came from there. A password in `--user` overrides the file.
         let is_in_use = |file: &PathBuf| {
             file.is_file()
                 && first_line(file).ok().as_ref()

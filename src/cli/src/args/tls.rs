@@ -28,8 +28,10 @@ pub(crate) struct TlsFileArgs {
 }
 
 impl TlsFileArgs {
-    /// The files with absolute paths, or `None` without flags. clap can't check which flags belong
-    /// together: it ignores those of a settings file.
+    /// The TLS files with absolute paths, or `None` if none is given.
+    ///
+    /// This function checks which flags need each other. clap can't do that, because values from a
+    /// settings file are only defaults to it, and it does not check defaults.
     pub(crate) fn files(&self) -> Result<Option<TlsFiles>, CommandError> {
         let absolute = |file: &Path| std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
         let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
@@ -52,7 +54,7 @@ impl TlsFileArgs {
         Err(CommandError::Usage(why.to_owned()))
     }
 
-    /// Reads the files, for a client.
+    /// Loads the TLS files for a command that only connects to servers.
     pub(crate) fn load(&self) -> Result<Tls, CommandError> {
         let tls = self.files()?.map(|files| Tls::load(&files, false));
         Ok(tls.transpose()?.unwrap_or_default())
@@ -72,7 +74,7 @@ pub(crate) struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// Reads the files, for a server and its clients.
+    /// Loads the TLS files for a process that runs a server and also connects to other servers.
     pub(crate) fn load(&self) -> Result<Tls, CommandError> {
         match self.files.files()? {
             None if !self.client_cert_auth => Ok(Tls::default()),

@@ -1,4 +1,5 @@
-//! The text of clap's errors about the command line.
+//! Rewords clap's errors about the command line, so that they can be printed like the program's own
+//! errors and say what the user should write.
 
 use std::error::Error;
 use std::num::{IntErrorKind, ParseFloatError, ParseIntError};

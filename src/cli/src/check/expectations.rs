@@ -1,4 +1,7 @@
 //! The results of a scenario's expectations as a table and as an error.
+//!
+//! An expectation is an `[[expect]]` table in a scenario: a limit for a measured value, such as the
+//! longest outage. The simulator evaluates the expectations, and `check` fails if one is not met.
 
 use std::time::Duration;
 
@@ -74,7 +77,8 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
     }
 }
 
-/// Warns of expectations that are met, but may say less than was intended.
+/// Warns if an expectation is met, but proves less than its author probably intended: because the
+/// run ended during an outage, or because its percentile lets most margins be below the limit.
 pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &CampaignSummary) {
     for result in results.iter().filter(|result| result.is_met) {
         let name = name(result);

@@ -1,4 +1,6 @@
-//! Measured values of a campaign as tables, histograms and JSON.
+//! Formats what `check` has measured, such as outages, margins and written bytes, as sentences,
+//! tables, histograms and JSON. The values are the totals of a campaign, which is the set of runs
+//! of one scenario with different seeds.
 
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -16,9 +18,10 @@ use crate::output::{
     Table, count, counted, more_in_json, paragraph, precise_duration, wrapped_list,
 };
 
-/// Characters.
+/// Width of the longest bar of a histogram, in characters.
 const MAX_BAR_WIDTH: u64 = 40;
-/// Rows of the table of affected tables and zones.
+/// Maximum number of affected tables and distribution zones that the report lists with their
+/// figures.
 const MAX_OBJECT_ROWS: usize = 10;
 
 /// Label, JSON key and values of each distribution.
@@ -56,7 +59,7 @@ fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distri
 /// A label, the JSON key and the value of a count.
 type Count = (&'static str, &'static str, u64);
 
-/// Counts of any cluster.
+/// The counts that are of interest even without faults, such as batches and messages.
 fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
     [
         ("batches written", "batches", measures.batches),
@@ -178,7 +181,8 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
     let time = |time: Option<Duration>| time.map_or("-".to_owned(), precise_duration);
     let distributions = distributions(measures);
     let measured = distributions.iter().filter(|(_, key, values)| {
-        // A row of zeros is left out, except for the margin, where 0 is the worst result.
+        // A duration that was always 0 is left out of the table, except for the margin, where 0 is
+        // the worst result.
         values
             .max()
             .is_some_and(|max| !max.is_zero() || *key == "margins_us")
@@ -206,8 +210,8 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
     text
 }
 
-/// Sentences on results that the author of a fixed schedule may not expect. A random schedule has
-/// them all the time.
+/// Sentences on results that the author of a scenario may not expect: partitions without a
+/// majority, and refused operations. They are not printed for random faults, where both are normal.
 pub(crate) fn describe_surprises(measures: &RunMetrics) -> String {
     let mut text = String::new();
     if measures.without_majority > 0 {

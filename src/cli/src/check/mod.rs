@@ -1,4 +1,9 @@
 //! `leasehold check`: simulates a scenario with many seeds and checks its invariants.
+//!
+//! The runs of one scenario with different seeds are called a *campaign*. The simulator crate runs
+//! them. This module builds the scenario from the command line, starts the campaign or replays one
+//! seed, and has the faults of a violation reduced to those that cause it. The submodules print the
+//! progress and the results.
 
 mod expectations;
 mod metrics;
@@ -29,11 +34,11 @@ use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
 
-use crate::args::given::Given;
 use crate::args::operations::{
     EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
 };
 use crate::args::shell::{flag, quoted};
+use crate::args::user_settings::UserSettings;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
@@ -159,11 +164,11 @@ pub(crate) struct Check {
     #[arg(long)]
     json: bool,
     #[arg(skip)]
-    given: Given,
+    given: UserSettings,
 }
 
 impl Check {
-    pub(crate) fn run(mut self, given: Given) -> Result<(), CommandError> {
+    pub(crate) fn run(mut self, given: UserSettings) -> Result<(), CommandError> {
         self.given = given;
         let basis = self.basis()?;
         self.validate_page(&basis.scenario)?;
@@ -215,7 +220,8 @@ impl Check {
                 ))
             })?;
         }
-        // The limits of a built-in scenario are those of its own settings.
+        // The expectations of a built-in scenario hold only for its own settings, so they are
+        // dropped if the user has changed it.
         if settings.origin("expect") == Origin::BuiltIn && self.has_changed(name, &scenario)? {
             scenario.expectations.clear();
             if self.given.scenario.is_some() {
@@ -394,7 +400,8 @@ impl Check {
             .collect()
     }
 
-    /// The given flags that a saved scenario can't replace, each after a space.
+    /// The flags that are still needed to replay a saved scenario file, each preceded by a space.
+    /// They select the existing cluster, whose leases are not in that file.
     fn data_flags(&self) -> String {
         let Some((source, place)) = self.cluster.flag() else {
             return String::new();
@@ -439,7 +446,8 @@ impl Check {
         let scenario = &basis.scenario;
         let drawn = scenario.for_seed(seed);
         if let Some(file) = &self.save {
-            // A scenario may replace the scenario from which it was drawn.
+            // With `--force`, the saved file may overwrite the scenario file from which it was
+            // generated.
             output_file::check(
                 file,
                 self.force,
@@ -489,7 +497,8 @@ impl Check {
         exit_result(&info, &interrupt, violation.as_slice())
     }
 
-    /// Finds the mistakes in the flags of the page before the runs, which can take long.
+    /// Checks `--html` and the flags that filter its page. This is done before the runs, which can
+    /// take long.
     fn validate_page(&self, scenario: &Scenario) -> Result<(), CommandError> {
         let Some(file) = &self.html else {
             return Ok(());
@@ -516,8 +525,9 @@ impl Check {
         Ok(())
     }
 
-    /// Runs a seed again, and writes its page if --html is given. For a violation that is the run
-    /// which the report shows.
+    /// If `--html` is given, runs `seed` again to record its events, and writes the page. After a
+    /// violation it runs the shortened list of faults, so that the page shows the same run as the
+    /// report.
     fn write_page(
         &self,
         scenario: &Scenario,
@@ -581,7 +591,8 @@ impl Check {
         Ok(())
     }
 
-    /// The filter for the transcript.
+    /// Builds the filter for the transcript and the HTML page from `--group`, `--node`, `--from`
+    /// and `--until`.
     fn filter(&self, scenario: &Scenario) -> Result<Filter, CommandError> {
         let target = self
             .node
@@ -611,7 +622,8 @@ impl Check {
         })
     }
 
-    /// Shortens the schedule of a violation, and explains the shortened run.
+    /// Removes the faults that are not needed to cause a violation, saves the result as a scenario
+    /// file, and runs it again to collect the timeline for the report.
     fn investigate(
         &self,
         scenario: &Scenario,
@@ -645,7 +657,8 @@ impl Check {
     }
 }
 
-/// The time from which no operation runs.
+/// The time at which operations stop: the end of the run or the scenario's `heal`, whichever comes
+/// first.
 fn end_of_operations(scenario: &Scenario) -> Duration {
     run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
 }
@@ -679,10 +692,12 @@ fn exit_result(
     }
 }
 
-/// Set by the first signal. The second one ends the process.
+/// Lets a signal such as Ctrl-C stop the runs, so that `check` can still print its report. A second
+/// signal ends the process at once.
 #[derive(Default)]
 struct Interrupt {
-    /// Stops the runs. Also set if the output is closed.
+    /// Tells the runs to stop. It is set by the first signal, and also if a transcript can't be
+    /// written to standard output.
     is_set: AtomicBool,
     signal: OnceLock<EndSignal>,
 }

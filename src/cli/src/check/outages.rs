@@ -75,7 +75,8 @@ fn describe(score: &OutageScore) -> String {
     text
 }
 
-/// The long periods of runs with a single operation, by operation and cause.
+/// A table that shows which cause the drivers recorded for the outages that each kind of operation
+/// led to. It counts only outages of more than a second, in runs with a single operation.
 fn cause_table(score: &OutageScore) -> String {
     let rows: Vec<_> = score.causes.iter().collect();
     let by_action: Vec<_> = rows.chunk_by(|a, b| a.0.0 == b.0.0).collect();

@@ -23,7 +23,7 @@ pub(crate) struct SeedPage<'a> {
     pub filter: &'a Filter,
     pub chart: &'a SeedChart,
     pub report: Option<&'a ViolationReport>,
-    /// Why a result without a violation is still not good.
+    /// A caveat for the title of a run without a violation, such as "partitions ended NOT SERVED".
     pub reservation: Option<&'static str>,
 }
 
@@ -54,7 +54,8 @@ impl SeedPage<'_> {
             include_str!("page.html"),
             verdict = self.verdict(),
             omissions = self.omissions(),
-            // A name could otherwise end the script element.
+            // The JSON is placed in a `<script>` element, which a name that contains `</script>`
+            // would otherwise end.
             data = data.to_string().replace('<', "\\u003c"),
             licence = library("uPlot.LICENSE"),
             library = library("uPlot.iife.min.js"),
@@ -95,7 +96,8 @@ impl SeedPage<'_> {
         )
     }
 
-    /// The items of the list at the top.
+    /// The HTML of the list at the top of the page: what was violated, if anything, and the command
+    /// that replays the run.
     fn verdict(&self) -> String {
         let mut items = String::new();
         let mut add = |class: &str, term: &str, text: &str| {

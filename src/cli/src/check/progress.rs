@@ -1,4 +1,6 @@
-//! Progress and transcript of simulated runs.
+//! What `check` prints while it simulates: the progress of the seeds, or with `--trace` the
+//! transcript of one run, which has a line for each event. This module also repeats a failed run to
+//! collect the timeline for its report.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,9 +25,9 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of redrawing on a terminal.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Progress of a campaign on standard error.
+/// Shows on standard error how many seeds have run, and keeps track of `--time-limit`.
 pub(crate) struct Progress {
-    /// `None` if the campaign ends only by time.
+    /// The number of seeds to run. `None` if only `--time-limit` ends the check.
     total_seeds: Option<u64>,
     time_limit: Option<Duration>,
     started_at: Instant,
@@ -117,7 +119,8 @@ pub(crate) fn print_transcript(
     let mut write_line = |line: &str| {
         if failed.is_none() {
             failed = writeln!(out, "{line}").err();
-            // The rest of the run could not be printed either.
+            // Stop the run if the write has failed, because the rest of the transcript could not be
+            // printed either.
             campaign.stop.fetch_or(failed.is_some(), Ordering::Relaxed);
         }
     };

@@ -1,4 +1,8 @@
-//! Report of a campaign as text and JSON, and scenario files of violations.
+//! The report that `check` prints at its end, as text or JSON.
+//!
+//! Without a violation, it sums up the campaign, which is the set of runs of one scenario with
+//! different seeds. With a violation, it shows the faults and a timeline of the failed run. This
+//! module also saves the scenario file that replays a violation.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -28,21 +32,24 @@ use crate::output::{
 };
 use crate::output_file;
 
-/// Settings and duration of a campaign.
+/// What the report of `check` needs besides the results of the runs: the simulated cluster, the
+/// command line, and the real time that the runs took.
 pub(crate) struct CampaignInfo<'a> {
     pub scenario: &'a str,
     /// Whether each seed has faults at other times.
     pub has_random_schedule: bool,
-    /// The scenario and the flags that change it, each after a space.
+    /// The arguments that a suggested `leasehold check` command needs to run the same scenario.
+    /// Each is preceded by a space.
     pub arguments: String,
-    /// The flags for a stored cluster, each after a space. A scenario file does not contain its
-    /// leases.
+    /// The flags that select an existing cluster, each preceded by a space. A command that replays
+    /// a saved scenario needs them, because the file does not contain the cluster's leases.
     pub data_flags: String,
     pub model: Model,
     /// Number of nodes of the cluster.
     pub nodes: u32,
-    /// Whether the model's store could write while the most nodes were down. The simulated one
-    /// always can.
+    /// Whether the store of a real cluster would have kept its majority when the largest number of
+    /// nodes was down. The simulated store keeps working in any case, so the report warns if a
+    /// real one would not.
     pub store_majority: StoreMajority,
     /// The node on which the active driver runs at the start, if drivers run on nodes.
     pub first_driver_host: Option<NodeName>,
@@ -64,7 +71,8 @@ pub(crate) struct CampaignInfo<'a> {
 /// A violation and how to reproduce it.
 pub(crate) struct ViolationReport {
     pub result: RunResult,
-    /// Of the shortened run, if there is one.
+    /// The faults and the timeline that lead to the violation. They come from the shortened run in
+    /// `shrunk` if there is one, and otherwise from the original run.
     pub explanation: Explanation,
     pub shrunk: Option<ShrinkResult>,
     /// The file with the schedule, or why it could not be written. `None` for a replay.
@@ -79,7 +87,8 @@ const GUARD_NOTE: &str = "A guard is a node's permission to serve one request. I
      time at which the lease started. In a time such as \"1.000+1 s\", the \"+1\" is a\n\
      counter that orders the events within one millisecond.\n\n";
 
-/// Number of these lines that the faults leave to the timeline.
+/// The lines of a violation's report that are reserved for the timeline, however many faults there
+/// are to list.
 const MIN_TIMELINE_LINES: usize = 5;
 
 impl ViolationReport {
@@ -160,7 +169,8 @@ impl ViolationReport {
                 info.data_flags,
                 info.store_flag
             ),
-            // The times of the shortened run don't apply to the seed.
+            // The shortened scenario could not be saved, so replay the original seed. `--group` and
+            // `--from` are left out, because they would describe the shortened run.
             Some(Err(_)) => return info.replay_command(seed),
             None => info.replay_command(seed),
         };
@@ -255,7 +265,8 @@ pub(crate) fn describe_all_violations(
     text
 }
 
-/// With fewer faults per run, the longest outage is probably shorter than the longest possible one.
+/// Below this number of faults per run, the report suggests trying more moments for the fault,
+/// because the longest observed outage is probably not the longest possible one.
 const MIN_FAULTS: u64 = 5;
 
 const REPEAT_HINT: &str = "The same fault can cause a longer outage at another moment. To try many moments,\n\
@@ -294,7 +305,8 @@ pub(crate) fn reservation(
     } else if measures.first_misread.is_some() {
         Some("Ignite would MISREAD a batch")
     } else if info.has_random_schedule {
-        // Some random schedules always end in the following ways.
+        // With random faults, it is normal that some seeds end with unserved partitions or without
+        // a majority of the store, so neither is worth a warning.
         None
     } else if measures.unserved_at_end > 0 {
         Some("partitions ended NOT SERVED")
@@ -305,7 +317,8 @@ pub(crate) fn reservation(
     }
 }
 
-/// How much of the time had to be free of outages. Empty without faults.
+/// A sentence that says for what share of the time with faults the checker required partitions to
+/// be served. Empty if there were no faults.
 fn describe_required_service(summary: &CampaignSummary) -> String {
     let time = summary.partition_time;
     if time.total.is_zero() {
@@ -481,8 +494,8 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
     text
 }
 
-/// What was not checked, and in how many seeds. Random schedules often wait for events that do not
-/// occur.
+/// The checks that had to be skipped, each with the number of affected seeds. An operation whose
+/// triggering event never occurred is not reported for random faults, where that is common.
 fn omissions(
     info: &CampaignInfo<'_>,
     summary: &CampaignSummary,
@@ -510,7 +523,8 @@ fn describe_store_majority(info: &CampaignInfo<'_>, summary: &CampaignSummary) -
     )
 }
 
-/// A warning if real nodes would have read wrong holders. Otherwise empty.
+/// A warning if the runs stored a batch from which real Ignite nodes would read wrong holders.
+/// Otherwise empty.
 fn describe_misread_batches(summary: &CampaignSummary) -> String {
     let Some(first) = summary.measures.first_misread else {
         return String::new();
@@ -560,7 +574,7 @@ fn checks_table(summary: &CampaignSummary) -> String {
         .text()
 }
 
-/// The names of the invariants that a model does not keep, and why.
+/// The names of the invariants that a model does not promise to keep, each with the reason.
 fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
     Invariant::ALL
         .iter()

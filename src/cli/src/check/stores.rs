@@ -1,4 +1,7 @@
 //! The stores that `leasehold check` can simulate clusters on.
+//!
+//! The memory store is the default. sled is much slower, and can't simulate a crash of the store,
+//! so the scenario must do without such faults.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! `leasehold inspect`: prints the contents of a batch or a delta, and the size of each part.
+//!
+//! A *record* in this file is the value that the driver stores at a renewal: a whole batch with a
+//! header, or a delta. A *row* is the position of a lease in a batch.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -193,7 +196,7 @@ fn text(payload: &Payload, breakdown: &SizeBreakdown, parts: &[(&str, usize)]) -
     format!("{format}\n\n{facts}\n{sizes}")
 }
 
-/// The text omits more changes. JSON has all.
+/// Maximum number of a delta's changes that the text report lists. `--json` lists all of them.
 const MAX_LISTED_CHANGES: usize = 100;
 
 /// The contents of a delta frame.
@@ -205,9 +208,10 @@ struct DeltaReport {
 
 struct Change {
     kind: &'static str,
-    /// Row in the previous batch. `None` for an added lease.
+    /// The index of the lease in the previous batch. `None` for an added lease.
     position: Option<u32>,
-    /// `None` if unknown: without the previous state, removed and replaced leases have only a row.
+    /// The partition of the lease. A delta identifies a removed or replaced lease only by its
+    /// index, so for those this is `None` unless the previous batch is available.
     group: Option<GroupId>,
     /// The new lease. `None` for a removed one.
     lease: Option<DeltaLease>,

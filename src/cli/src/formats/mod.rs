@@ -1,4 +1,6 @@
-//! `leasehold decode` and `leasehold encode`.
+//! `leasehold decode` and `leasehold encode`, which convert between an encoded batch and one JSON
+//! object per lease. The submodules have the other two commands that work on a single batch,
+//! `inspect` and `compare`.
 
 pub(crate) mod compare;
 pub(crate) mod inspect;

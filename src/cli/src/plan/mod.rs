@@ -1,4 +1,11 @@
 //! `leasehold plan`: forecasts margins, outages and sizes of a cluster.
+//!
+//! The simulator crate computes the forecast from a `Trial`, which is the cluster in a state where
+//! all leases are granted and no fault is active. This module builds a trial for each model, and
+//! runs the simulations in parallel. With `--sweep` it does that for each combination of the values
+//! of one or two settings, and calls each combination a *cell*.
+//!
+//! `verdict.rs` writes the opening sentences, and the other submodules print the details.
 
 mod page;
 mod report;
@@ -33,8 +40,8 @@ use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
-use crate::args::given::Given;
 use crate::args::leases::LeasesArgs;
+use crate::args::user_settings::UserSettings;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::live;
 use crate::output::{
@@ -145,7 +152,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+    pub(crate) fn run(self, given: &UserSettings) -> Result<(), CommandError> {
         if let Some(file) = &self.html {
             output_file::check(file, self.force, &given.files.except(&["html"]))?;
         }
@@ -160,7 +167,8 @@ impl Plan {
         let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
-        // All models get the same leases.
+        // If only the distribution zones have leases in one model, drop the tables in all models,
+        // so that they are compared on the same leases.
         if bases
             .iter()
             .any(|basis| basis.scenario.has_only_zone_leases())
@@ -180,7 +188,7 @@ impl Plan {
     }
 
     /// Gives the cluster of each model the size of `--leases`.
-    fn apply_leases(&self, models: &mut [Given]) -> Result<(), CommandError> {
+    fn apply_leases(&self, models: &mut [UserSettings]) -> Result<(), CommandError> {
         if !self.leases.is_given() {
             return Ok(());
         }
@@ -189,8 +197,9 @@ impl Plan {
                 "--leases can't change the cluster of --{flag}: remove one of the two"
             )));
         }
-        // If only the distribution zones have leases in one model, that holds for all models.
-        let has_only_zones = |given: &&Given| {
+        // Compute the size once for all models. If one model has leases only for distribution
+        // zones, use that one, because the others then lose their tables too.
+        let has_only_zones = |given: &&UserSettings| {
             Scenario::from_settings(&given.settings)
                 .is_ok_and(|scenario| scenario.has_only_zone_leases())
         };
@@ -200,7 +209,8 @@ impl Plan {
         let mut sized = sized.settings.clone();
         self.leases.apply(&mut sized, None)?;
         let config = sized.to_config()?;
-        // Only a valid size is small enough to list its tables. `basis` refuses any other.
+        // Build the list of tables only for a valid size, because an invalid one could be huge.
+        // `Self::basis` reports an invalid size later.
         if config.validate().is_ok()
             && let Some(note) = self.leases.describe_difference(&config.new_record().tables)
         {
@@ -214,11 +224,12 @@ impl Plan {
     }
 
     /// The cluster with the given settings and without faults, validated.
-    fn basis(&self, stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
+    fn basis(&self, stored: &Basis, given: &UserSettings) -> Result<Basis, CommandError> {
         let basis = self.without_faults(stored.with(&given.settings)?)?;
         basis.check_effects()?;
         let surroundings = match self.sweep {
-            // A sweep marks the cells in which the clocks differ too much.
+            // With `--sweep`, a clock skew above `max-skew` does not fail the command. `trial_at`
+            // marks the affected combinations as invalid instead.
             Some(_) => basis.scenario.surroundings(),
             None => surroundings_with_clocks(&basis),
         };
@@ -246,7 +257,8 @@ impl Plan {
         Ok(basis)
     }
 
-    /// The steady state of a cluster. Its basis gets the clock skew that the forecast assumes.
+    /// Builds the fault-free cluster from which the simulations start. It also writes the clock
+    /// skew that the forecast assumes back into the scenario, so that the report lists that value.
     fn trial(&self, Basis { scenario, settings }: &mut Basis) -> Trial {
         let clock_skew = settings
             .is_given("clock-skew")
@@ -270,7 +282,8 @@ impl Plan {
         Ok(self.trial(&mut basis))
     }
 
-    /// The zones of `--availability-zone`. Their names are numbers.
+    /// The availability zones that the user has given with `--availability-zone`. They are named 1,
+    /// 2 and so on.
     fn given_zones(
         &self,
         names: &ProcessNames,
@@ -344,7 +357,8 @@ impl Plan {
         })
     }
 
-    /// The given limits or those of the model, and the growth that adds leases.
+    /// The limits of the store and the daily growth of the cluster, for the forecast of when a
+    /// limit is exceeded. A limit that the user has not given is the model's default.
     fn capacity(&self, scenario: &Scenario) -> Result<Capacity, CommandError> {
         if self.zones_per_day.is_some() && scenario.cluster.tables > 0 {
             let why = "--zones-per-day needs a cluster in which only distribution zones have leases: use --tables-per-day";
@@ -361,8 +375,9 @@ impl Plan {
         })
     }
 
-    /// The crashes of a node, of each availability zone and of the driver, a planned stop and a
-    /// pause. `all` trials get the same kinds.
+    /// The failures to simulate for `trial`: crashes of the busiest node, of each availability zone
+    /// and of the driver, a planned stop, and possibly a pause. `all` has the trials of all
+    /// compared models, which get the same kinds of failures so that their reports line up.
     fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
         let node = trial.busiest_node();
         let mut failures = vec![Failure::Nodes {
@@ -422,7 +437,9 @@ impl Plan {
         };
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);
-        // A short lease interval also shortens the detection and the election.
+        // Collect the settings that have the same value in all combinations, because the report
+        // lists only those. Some defaults follow a swept setting: for example, a short lease
+        // interval also shortens the detection and the election.
         let has_short_leases =
             is_swept("lease-interval") && sweep.rows.values.first() < Some(&SHORT_LEASE);
         let mut fixed = SIMULATED.to_vec();
@@ -479,7 +496,7 @@ impl Plan {
 }
 
 /// Whether a given scenario has operations, or the stored cluster runs a scenario.
-fn has_operations(given: &Given, stored: &Basis) -> bool {
+fn has_operations(given: &UserSettings, stored: &Basis) -> bool {
     let state = stored.scenario.initial_state.as_ref();
     given.settings.is_given("operation")
         || state.is_some_and(|state| {
@@ -487,8 +504,8 @@ fn has_operations(given: &Given, stored: &Basis) -> bool {
         })
 }
 
-/// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay
-/// within `max-skew`.
+/// The conditions against which the timings are validated, including a given `clock-skew`. A
+/// scenario of `check` may have clocks that differ by more than `max-skew`, but a forecast may not.
 fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
     let mut surroundings = basis.scenario.surroundings();
     if basis.settings.is_given("clock-skew") {

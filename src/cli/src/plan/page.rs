@@ -1,4 +1,6 @@
-//! The cells of a sweep as an HTML page. `page.html` is the template of its sections.
+//! The page of `plan --sweep --html`: a heat map of the margins, a chart of the stored bytes
+//! against the outage, and a table of the recommended settings. A *cell* is the forecast for one
+//! combination of the swept values. `page.html` is the template of the sections.
 
 use std::fmt::Write;
 
@@ -12,7 +14,8 @@ use crate::plan::report::{in_seconds, percent, short_time};
 use crate::plan::sweep::{errors, recommendation};
 use crate::plan::verdict::TIGHT;
 
-/// Minimum vertical distance between the labels of two rows in the chart, percent of its height.
+/// Minimum vertical distance between two labels of lease intervals in the chart, in percent of its
+/// height.
 const LABEL_DISTANCE: f64 = 4.0;
 
 pub(crate) fn to_html(
@@ -94,7 +97,8 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
     html + "</tr>"
 }
 
-/// Bytes per day over the outage.
+/// An SVG scatter plot with a point for each combination of settings. It shows the bytes stored per
+/// day against the outage after the crash of a node.
 fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
     let values = |cell: &Cell| Some((in_seconds(cell.node_outage?), cell.bytes_per_day? as f64));
     let Some((outage, size)) = cells
@@ -105,7 +109,7 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
         return "<p>No combination keeps its leases and serves all partitions after a crash.</p>"
             .to_owned();
     };
-    // With room for the labels.
+    // The axes extend beyond the largest values, to leave room for the labels.
     let (width, height) = (1.2 * outage, 1.1 * size);
     let position =
         |cell: &Cell| values(cell).map(|(x, y)| (100.0 * x / width, 100.0 - 100.0 * y / height));
@@ -166,7 +170,7 @@ fn ticks(max: f64) -> impl Iterator<Item = f64> {
         .filter(move |tick| *tick <= max)
 }
 
-/// The rows of the table of sensible choices.
+/// The HTML rows of the table that lists the recommended combinations of settings.
 fn choices(cells: &[Cell]) -> String {
     let mut html = String::new();
     for cell in cells.iter().filter(|cell| cell.is_recommended) {
@@ -182,7 +186,8 @@ fn choices(cells: &[Cell]) -> String {
     html
 }
 
-/// Names and values of the settings and results of a cell.
+/// The swept settings of one combination and its results, as pairs of a label and a formatted
+/// value.
 fn figures(cell: &Cell) -> Vec<(String, String)> {
     let results = [
         (

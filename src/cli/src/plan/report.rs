@@ -1,4 +1,8 @@
 //! [`Report`]: the forecast for one cluster as text and JSON.
+//!
+//! The text consists of the sections that `plan --all` prints after the verdict: the margin, the
+//! tolerances, the outage after each failure, the stored bytes, and the limits. `side_by_side.rs`
+//! reuses its parts to compare several models.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -23,21 +27,26 @@ use crate::output::{
     utc, wrapped_list,
 };
 
-/// No date is printed for a limit that is further away: 100 years.
+/// 100 years. If a limit is exceeded only after more days than this, the report gives no date for
+/// it.
 pub(crate) const MAX_DAYS: f64 = 36_525.0;
 
 const DAY_MS: f64 = 86_400_000.0;
 
-/// Longer node names are printed below the table of failures.
+/// The longest node name that fits into the table of failures. Longer names are printed below the
+/// table.
 const MAX_NAME_WIDTH: usize = 14;
 
-/// The header of that table has the id of a zone with a longer name.
+/// The longest name of a table or distribution zone that fits into the header of the table of
+/// failures. If the name is longer, the header shows the id.
 const MAX_OBJECT_WIDTH: usize = 12;
 
-/// Name of the row below a failure for the partitions that can't fail over.
+/// The label of an extra line in the table of failures. It follows the line of a failure, and shows
+/// the partitions that can't fail over to another node.
 pub(crate) const WITHOUT_FAILOVER: &str = "  can't fail over";
 
-/// Names of the [`outage_parts`].
+/// The labels of the four phases of an outage, in the order in which [`outage_parts`] returns their
+/// durations.
 pub(crate) const PART_NAMES: [&str; 4] =
     ["detection", "rest of the lease", "clock skew", "new lease"];
 
@@ -66,7 +75,7 @@ pub(crate) const OUTAGE_PARTS: Section = Section {
                    the slowest clock. Finally a node is offered a new lease and accepts it.",
 };
 
-/// The start of a part of the report.
+/// The title and the introductory paragraph of a section of the report.
 pub(crate) struct Section {
     pub title: &'static str,
     pub introduction: &'static str,
@@ -86,12 +95,15 @@ pub(crate) fn heading(title: &str) -> String {
 pub(crate) struct Report<'a> {
     pub basis: &'a Basis,
     pub trial: &'a Trial,
-    /// Time of the cluster's state.
+    /// The time from which the dates of the forecast count: the time of the existing cluster, or
+    /// the present time for a new one.
     pub now: ClusterTime,
     pub margin: Margin,
-    /// Empty if the answer does not show them.
+    /// How far each disturbance can grow before a lease lapses. This takes many simulations, so it
+    /// is empty without `--all` or `--json`.
     pub tolerances: Vec<Tolerance>,
-    /// Empty if leases lapse without a failure.
+    /// The outage that each failure causes. Empty if slow renewals make leases lapse even without
+    /// a failure, because failures are then not simulated.
     pub failures: Vec<FailureCost>,
     pub storage: StorageForecast,
 }
@@ -204,7 +216,7 @@ impl Report<'_> {
         )
     }
 
-    /// `None` if no failure was simulated.
+    /// The sections on the outages after each failure. `None` if no failure was simulated.
     fn failures(&self) -> Option<String> {
         if self.failures.is_empty() {
             return None;
@@ -279,7 +291,8 @@ impl Report<'_> {
         })
     }
 
-    /// The failures that can stop the store.
+    /// A paragraph for each failure that stops the store or may stop it, because it hits too many
+    /// of the store's voters.
     pub(crate) fn store_notes(&self) -> String {
         let model = self.trial.scenario.model.name();
         let notes = self.named_failures().filter_map(|(name, cost)| {
@@ -304,7 +317,8 @@ impl Report<'_> {
     pub(crate) fn failure_notes(&self) -> String {
         let mut notes = String::new();
         for (name, cost) in self.named_failures() {
-            // A stop and a pause have the node of the first crash.
+            // Only crashes of nodes get notes. A planned stop and a pause hit the same node as the
+            // first crash, which is already described.
             let Failure::Nodes { nodes } = &cost.failure else {
                 continue;
             };
@@ -494,8 +508,8 @@ impl Report<'_> {
     }
 }
 
-/// A warning if the cluster can store a batch from which its real nodes read wrong holders.
-/// Otherwise empty.
+/// A warning if the cluster can store a batch from which real Ignite nodes would read wrong
+/// holders. Otherwise empty.
 pub(crate) fn misread_warning(trial: &Trial) -> String {
     let when = match trial.restarts_until_misread() {
         None => return String::new(),
@@ -601,7 +615,8 @@ pub(crate) fn outage_time(time: Duration) -> String {
     }
 }
 
-/// The values of the [`PART_NAMES`]. An outage without an end has none.
+/// The formatted durations of the phases of an outage, in the order of [`PART_NAMES`]. If the
+/// outage has no end, all four are dashes.
 pub(crate) fn outage_parts(impact: &Impact) -> [String; 4] {
     let terms = impact.terms;
     [
@@ -731,7 +746,8 @@ pub(crate) fn short_time(time: Duration) -> String {
     }
 }
 
-/// A percentage that is more than 0.
+/// Formats a percentage that is known to be above 0, so that a tiny one is shown as `<0.01 %` and
+/// not as 0.
 pub(crate) fn percent(value: f64) -> String {
     match value {
         ..0.01 => "<0.01 %".to_owned(),

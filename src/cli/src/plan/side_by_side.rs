@@ -1,4 +1,6 @@
 //! The reports of several models as one table, with a column for each.
+//!
+//! `plan --all` prints this if `--model` has several values.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -54,7 +56,8 @@ fn failure_sections(reports: &[Report<'_>]) -> Vec<String> {
         OUTAGE_PARTS.introduction
     ));
     notes.extend(reports.iter().map(Report::store_notes));
-    // The replicas are the same in all models.
+    // These notes are about the placement of replicas, which is the same in all models, so they are
+    // printed only once.
     notes.push_str(&simulated.failure_notes());
     let mut sections = vec![
         OUTAGES.to_text() + &section(reports, "failure", |report| outages(report, reports)),
@@ -87,8 +90,9 @@ fn name(report: &Report<'_>) -> &'static str {
     report.trial.scenario.model.name()
 }
 
-/// One table. Each report has the same rows, or none. All sections have the same widths if their
-/// values fit.
+/// A printed table with a column for each model. `rows` must return the same labels for every
+/// report, or nothing. The columns have fixed widths if the values fit, so that successive tables
+/// line up.
 fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Vec<Row>) -> String {
     let columns: Vec<_> = reports.iter().map(rows).collect();
     let labels = columns
@@ -126,7 +130,8 @@ fn settings(report: &Report<'_>) -> Vec<Row> {
         .values(SIMULATED)
         .filter(|(name, _)| *name != "model")
     {
-        // A row for each percentile.
+        // `store-latency` can have several percentiles, separated by commas. Each gets its own
+        // line.
         rows.extend(
             value
                 .split(',')
@@ -152,8 +157,9 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
     ]
 }
 
-/// The rows of the failures. Partitions that can't fail over get one if they do in any of `all`
-/// reports.
+/// The lines of the table of failures for one model. A failure gets a line for partitions that
+/// can't fail over if any report in `all` has such partitions, so that all models have the same
+/// lines.
 fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
     let mut rows = Vec::new();
     for (index, (name, cost)) in report.named_failures().enumerate() {

@@ -7,7 +7,7 @@ use crate::output::wrapped_list;
 use crate::plan::report::{Report, describe_cluster};
 use crate::plan::verdict;
 
-/// The lines of one screen.
+/// The height of a standard terminal, into which the answer should fit.
 const MAX_LINES: usize = 24;
 
 /// The settings on which the verdict depends most.
@@ -41,8 +41,9 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     text + &sources + last_line(has_assumptions)
 }
 
-/// An answer with the sources of its figures. The cluster and its main settings follow if they fit
-/// on the screen. `names` are the settings that have one value in this answer.
+/// Completes `answer` with the paragraph `sources`, which says where its figures come from. The
+/// size of the cluster and its main settings follow if they fit on the screen. `names` are the
+/// settings that may be listed, which excludes those that `--sweep` varies.
 pub(crate) fn of_answer(
     answer: &str,
     sources: &str,

@@ -1,4 +1,5 @@
-//! The cells of a sweep as tables, JSON and CSV.
+//! Prints the result of `plan --sweep` as tables, JSON or CSV. A sweep varies one or two settings,
+//! and a *cell* is the forecast for one combination of their values.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -13,12 +14,13 @@ use crate::output::{Table, bytes, paragraph, table};
 use crate::plan::report::{heading, in_seconds, short_time};
 use crate::plan::verdict::TIGHT;
 
-/// The columns of a screen.
+/// The width of a standard terminal. A wider table is split into several.
 const MAX_WIDTH: usize = 80;
 
 const SHORT_LEGEND: &str = "* is recommended, ! is tight, ? may lapse, and - has no figure.\n";
 
-/// The columns of the CSV after the settings, as named in JSON. Of a limit, it has only the kind.
+/// The CSV columns that follow the swept settings. They have the names of the JSON fields.
+/// `exceeded_limit` is an object in JSON, of which the CSV has only the `kind`.
 const FIELDS: [&str; 7] = [
     "verdict",
     "is_recommended",
@@ -29,7 +31,7 @@ const FIELDS: [&str; 7] = [
     "exceeded_limit",
 ];
 
-/// What the recommended cells are.
+/// The rule by which combinations are recommended, as words for the legend.
 pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {
     match sweep.rows.setting {
         Setting::LeaseInterval => "the shortest lease interval that is not tight",
@@ -45,8 +47,8 @@ pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
         .collect()
 }
 
-/// The table of the first screen. With one setting it has all figures, and with two settings the
-/// margins.
+/// The table that `--sweep` prints without `--all`. If one setting is swept, it has all figures. If
+/// two are swept, it has only the margins.
 pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
     let Some(columns) = &sweep.columns else {
         let rows: Vec<_> = sweep.rows.values.iter().zip(cells).collect();
@@ -66,7 +68,7 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
     )
 }
 
-/// All tables.
+/// The tables that `--sweep --all` prints: margins, outages, stored bytes and exceeded limits.
 pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
     let section = |title: &str, value: &dyn Fn(&Cell) -> String| {
         let columns = sweep.columns.as_ref().map_or(String::new(), |axis| {
@@ -198,7 +200,8 @@ fn field_name(setting: Setting) -> String {
     format!("{}_us", setting.name().replace('-', "_"))
 }
 
-/// No value contains a comma or a quote.
+/// The sweep as CSV, with a line for each combination. Nothing is quoted, because no value contains
+/// a comma or a quote.
 pub(crate) fn to_csv(cells: &[Cell]) -> String {
     let settings = cells
         .iter()

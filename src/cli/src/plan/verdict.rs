@@ -68,7 +68,9 @@ impl Statement {
 pub(crate) struct Statements(Vec<Statement>);
 
 impl Statements {
-    /// Adds the warning of misread batches. Statements of the same severity keep their order.
+    /// Sorts the statements with the worst first, and keeps the order of those with the same
+    /// severity. Before that, it adds a warning if real Ignite nodes could read wrong holders from
+    /// a batch.
     fn new(mut statements: Vec<Statement>, trial: &Trial) -> Self {
         if let Some(restarts) = trial.restarts_until_misread() {
             let text = misread_warning(trial).trim_end().replace('\n', " ");
@@ -152,8 +154,8 @@ fn has_broken(statements: &[Statement]) -> bool {
         .any(|statement| statement.severity == Severity::Broken)
 }
 
-/// The start of a sentence on punctual renewals. The simulations have no limits, so their result is
-/// only hypothetical if a limit stops the cluster.
+/// The start of the sentence that says that leases are renewed in time. The simulations ignore size
+/// limits, so the sentence is only hypothetical if an exceeded limit would stop the cluster.
 const fn renewed_in_time(is_stopped_by_limit: bool) -> &'static str {
     if is_stopped_by_limit {
         "Apart from that, leases would be renewed in time"
@@ -283,8 +285,9 @@ fn node_crash(report: &Report<'_>) -> Vec<Statement> {
     statements
 }
 
-/// The other failures of this cluster: the worst one from which it may not recover, and the longest
-/// outage if it exceeds that of a crash.
+/// Statements on the failures other than the crash of the busiest node. One names the worst failure
+/// from which the cluster may not recover. Another names the longest outage, if it is longer than
+/// the outage after that crash.
 fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     let has_standby = report.trial.scenario.can_replace_driver();
     let mut endless = Vec::new();
@@ -299,7 +302,8 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
                 [node] => format!("{node} crashes"),
                 _ => format!("{name} fails"),
             },
-            // The details also show what another number of drivers would change.
+            // Skip a driver failure that can't happen with this number of drivers. It was simulated
+            // only for comparison in the details.
             Failure::DriverWithStandby if !has_standby => continue,
             Failure::OnlyDriver if has_standby => continue,
             Failure::DriverWithStandby => "a standby replaces the driver".to_owned(),
@@ -388,7 +392,8 @@ fn stored_bytes(report: &Report<'_>) -> Option<String> {
     let cost = report.storage.chosen()?;
     let mut amount = bytes(cost.bytes_per_day as f64);
     if report.margin.has_lapsed {
-        // The leases that replace the lapsed ones are not estimated.
+        // The estimate is too low, because it leaves out the new leases that replace the lapsed
+        // ones.
         amount += " or more";
     }
     let mut statement = stored_in_next_day(report.trial, &amount);
@@ -456,7 +461,8 @@ fn limits(report: &Report<'_>) -> Vec<Statement> {
     }
 }
 
-/// The severity of a limit that is exceeded within the forecast.
+/// How bad it is that a size limit is exceeded: `Broken` if it is exceeded already, and `AtRisk` if
+/// that happens later.
 fn severity_of(crossing: &Crossing) -> Severity {
     match (crossing.tables, crossing.after_days) {
         (None, None | Some(0.0)) => Severity::Broken,
@@ -499,7 +505,8 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
     }
 }
 
-/// The verdict on a sweep. `trial` is the cluster without the values of the sweep.
+/// The opening statements of `plan --sweep`. `trial` is the cluster with its own settings, before
+/// the swept values replace them.
 pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Statements {
     let limits = limits_of_sweep(cells);
     let mut statements = Vec::from_iter(unsafe_drift(basis));
@@ -583,7 +590,8 @@ fn count_verdicts(cells: &[Cell], is_stopped_by_limit: bool) -> Statement {
     Statement::new(severity, sentences.join(" "))
 }
 
-/// The outages of the cases in which leases are renewed in time.
+/// Statements on the crash of the busiest node in a sweep. They cover only the combinations of
+/// settings in which leases are renewed in time.
 fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
     let mut statements = Vec::new();
     let outages = cells.iter().filter_map(|cell| cell.node_outage);
@@ -625,7 +633,8 @@ fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String)
     })
 }
 
-/// The shortest lease interval that is safe in all columns. `None` if the lease interval is fixed.
+/// A sentence that names the shortest swept lease interval that has enough time to spare at every
+/// value of the other swept setting. `None` if the lease interval is not swept.
 fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
     if sweep.rows.setting != Setting::LeaseInterval {
         return None;

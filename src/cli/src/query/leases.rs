@@ -1,4 +1,7 @@
 //! `leasehold leases`: prints leases, or follows their changes with `--watch`.
+//!
+//! The leases come from a running instance or straight from a store. They can also be read at an
+//! earlier revision or time, as long as the store keeps that history.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::num::NonZero;
@@ -23,7 +26,7 @@ use crate::output::{
 };
 use crate::query::{Client, Source, SourceArgs};
 
-/// More leases are omitted on a terminal.
+/// Maximum number of leases that are listed on a terminal. A pipe or a file gets all of them.
 const MAX_TERMINAL_ROWS: usize = 100;
 
 /// Show the holder and state of leases
@@ -136,7 +139,8 @@ impl Leases {
     fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
         let holder = self.holder.as_deref();
         let listing = read_all(source, holder, revision);
-        // A node that was removed from the cluster can still have leases.
+        // Check the name in `--holder` only if no lease was found, because a node that was removed
+        // from the cluster can still have leases.
         if !listing
             .as_ref()
             .is_ok_and(|listing| !listing.leases.is_empty())
@@ -188,7 +192,8 @@ pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bo
         .any(|entry| range.contains(&entry.lease.group)))
 }
 
-/// The revision of the newest batch at a time, and that time.
+/// Resolves `--at`. Returns the revision of the last batch that was stored at or before that time,
+/// and the time as an absolute cluster time.
 fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), CommandError> {
     let now = source.cluster_time()?;
     let time = at.resolve(now);

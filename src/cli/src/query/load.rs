@@ -1,4 +1,8 @@
 //! `leasehold hot`: prints the load of nodes, tables and keys, and proposes where to split tables.
+//!
+//! Nodes add up the cost of their requests in *windows* of 10 s, and the command asks a running
+//! instance for the latest one. With `--file` it computes the same key statistics from a list of
+//! keys instead.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
@@ -26,10 +30,11 @@ use crate::output::{
 };
 use crate::query::{Client, InstanceArgs};
 
-/// Of `--watch`.
+/// How often `--watch` asks the instance for new statistics.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longest wait for the present window.
+/// The longest time that the command waits for the nodes to report the requests of the current 10 s
+/// window.
 const MAX_WAIT: Duration = Duration::from_secs(12);
 
 /// Show the load of nodes, tables and keys, and where to split
@@ -94,8 +99,8 @@ impl HotResponse {
         }
     }
 
-    /// If the response has no requests: the time until node processes will have reported those that
-    /// they have now.
+    /// How long to wait until the node processes report their current requests. `None` if the
+    /// response already has requests, or if no such report is expected.
     fn time_to_wait(&self) -> Option<Duration> {
         let (is_empty, next_report_in_ms) = match self {
             Self::All(hot) => (hot.tables.is_empty(), hot.next_report_in_ms),
@@ -126,8 +131,8 @@ impl Hot {
         }
     }
 
-    /// Fetches the statistics. If they have no requests, those of the present window may be
-    /// missing, so it waits for them.
+    /// Fetches the statistics. If they show no requests, the nodes may just not have reported yet,
+    /// so it waits for their next report and fetches again.
     #[allow(clippy::disallowed_methods, reason = "waits for another process")]
     fn fetch_requests(&self, client: &Client) -> Result<HotResponse, CommandError> {
         let response = self.fetch(client)?;
@@ -188,7 +193,8 @@ impl Hot {
                 if !self.json {
                     print_with(|out| writeln!(out))?;
                 }
-                // A fast simulation already has a later window.
+                // Prefer the latest response, which is more complete. In a fast simulation it may
+                // already describe a later window, and then the previous response is printed.
                 let is_current = latest.window() == shown;
                 self.print(if is_current { &latest } else { &previous })?;
             }
@@ -197,10 +203,11 @@ impl Hot {
     }
 }
 
-/// Longer keys are shortened in the table of keys.
+/// Keys with more characters than this are shortened in the list of hot keys.
 const MAX_KEY_CHARS: usize = 40;
 
-/// Longer keys are shortened in the table of tables.
+/// Keys with more characters than this are shortened in the overview of all tables, unless `--wide`
+/// is given.
 const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
@@ -296,7 +303,8 @@ fn print_key_file(
     print_keys(out, &statistics.keys, parts)
 }
 
-/// When node processes report next, or what the requests of simulated clients cost.
+/// The note below the total cost. For real nodes it says when they report next. For a simulation,
+/// where `next_report_in` is `None`, it says what a read and a write cost.
 fn describe_costs(next_report_in: Option<Duration>) -> String {
     match next_report_in {
         Some(time) => format!(
@@ -504,13 +512,14 @@ fn shorten_key(key: &str, max: usize) -> String {
     format!("{begin}…{end}")
 }
 
-/// A file with longer lines is not a list of keys.
+/// The limit for a line in the file of `--file`. A file with longer lines is surely not a list of
+/// keys.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
 /// Statistics of the keys in a file.
 #[derive(Debug, Serialize)]
 struct KeyFileStatistics {
-    /// Non-empty lines.
+    /// The number of non-empty lines, each of which has one key.
     lines: u64,
     /// Sum of the weights of all keys.
     weight: u64,
@@ -575,7 +584,7 @@ fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandEr
 
 /// Splits a line into key and weight.
 fn parse_line(line: &[u8]) -> Result<(&[u8], u64), String> {
-    // The last tab: keys may contain tabs if a weight follows.
+    // Split at the last tab, because a key may itself contain tabs if a weight follows it.
     let Some(tab) = line.iter().rposition(|byte| *byte == b'\t') else {
         return Ok((line, 1));
     };

@@ -1,6 +1,11 @@
 //! Commands that read leases and statistics from a running instance, a data directory or an etcd.
 //!
 //! They never create a directory and never write to a store.
+//!
+//! An *instance* is a running `leasehold run` or `leasehold driver`. It locks its data directory,
+//! and leaves an *instance file* there with its URL. This module finds out which [`Source`] a
+//! command has: it connects to the instance if one runs, and otherwise opens the store itself. The
+//! submodules are the commands.
 
 pub(crate) mod leases;
 pub(crate) mod load;
@@ -92,7 +97,8 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Sends a query to the instance, or answers it from the store with the code of its route.
+    /// Sends a query to the running instance. Without an instance, it answers the query from the
+    /// store, with the same code that the HTTP server uses.
     pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
         match self {
             Self::Instance(client) => client.get_with(&query.path(), query, Q::parse_answer),
@@ -110,7 +116,8 @@ impl Source {
         }
     }
 
-    /// Cluster time; without an instance, the last stored one.
+    /// The cluster time of the running instance, or else the last time that was written to the
+    /// store.
     pub(crate) fn cluster_time(&self) -> Result<ClusterTime, CommandError> {
         match self {
             Self::Instance(client) => Ok(client.status()?.time),
@@ -136,7 +143,8 @@ impl SourceArgs {
         }
         let instance =
             Instance::read(&self.instance.data).filter(|_| self.etcd.address().is_none());
-        // A killed process leaves its file behind, and another one may have its address.
+        // The instance file alone proves nothing: a killed process leaves it behind, and another
+        // program may have taken its address. `open_data` also checks that the store is locked.
         Ok(match instance.map(|_| open_data(&self.instance.data)) {
             Some(Ok(Source::Instance(client))) => Some(client),
             _ => None,
@@ -175,7 +183,8 @@ impl SourceArgs {
     }
 }
 
-/// Like [`connect_or_open`], but warns if the stored leases are assumed.
+/// Like [`connect_or_open`], but warns if the leaseholders in the store are not real. That is the
+/// case after an import from Ignite's REST API, which does not show them.
 pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
     let source = connect_or_open(data)?;
     if let Source::Store(store) = &source
@@ -192,7 +201,8 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
 
 /// Connects to the instance that runs on a data directory. If there is none, opens the directory.
 pub(crate) fn connect_or_open(data: &Path) -> Result<Source, CommandError> {
-    // An instance that has written its file probably still runs.
+    // If there is an instance file, the instance probably still runs and holds the lock, so don't
+    // wait long for the lock.
     let first_timeout = match Instance::read(data) {
         Some(_) => INSTANCE_LOCK_TIMEOUT,
         None => LOCK_TIMEOUT,
@@ -205,7 +215,8 @@ pub(crate) fn connect_or_open(data: &Path) -> Result<Source, CommandError> {
         Ok(client) => return Ok(Source::Instance(client)),
         Err(why) => why,
     };
-    // The instance may have ended in the meantime. It releases the lock last.
+    // The instance does not answer, perhaps because it is shutting down. It releases the lock of
+    // the store last, so try the directory again with the full time-out.
     match open_directory(data, LOCK_TIMEOUT) {
         Err(OpenStoreError::InUse(data, instance)) => Err(CommandError::Failed(format!(
             "{} is in use by process {}, which does not answer\nat {}:\n{why}",
@@ -221,7 +232,8 @@ impl InstanceArgs {
     /// A client for `--url`, if it is given.
     fn client(&self) -> Result<Option<Client>, CommandError> {
         match (&self.url, self.token_file.as_deref()) {
-            // The parser sees no conflict between flags before and after a subcommand.
+            // clap misses this conflict if one flag comes before a subcommand and the other after
+            // it, as is possible with `nodes drain`.
             (Some(_), _) if self.data != Path::new(DEFAULT_DATA) => {
                 let why = "--url and --data both select an instance: give only one of them";
                 Err(CommandError::Usage(why.to_owned()))
@@ -246,8 +258,8 @@ impl InstanceArgs {
         }
         let data = self.data.display();
         let instance = read_instance_file(&self.data)?;
-        // A killed process leaves its file behind. The program that has its address now must not
-        // get the token.
+        // Connect only if a process holds the lock of the store. A killed instance leaves its file
+        // behind, and another program that has taken its address must not get the token.
         let is_locked = is_in_use(&store_path(&self.data))?;
         let why = match instance {
             Some(instance) if is_locked => match Client::connect(&instance) {
@@ -282,7 +294,8 @@ fn how_to_start(data: &Path) -> String {
             format!("Start one with `leasehold driver{flag}`")
         }
         Some(_) => format!("Start one with `leasehold run{flag}`"),
-        // Both commands say why they can't read the cluster.
+        // The kind of cluster is unknown, so suggest both commands. If the cluster record is
+        // unreadable, either of them reports why.
         None => format!("Start one with `leasehold run{flag}` or `leasehold driver{flag}`"),
     }
 }
@@ -315,7 +328,8 @@ impl DataArgs {
     }
 }
 
-/// Fails if there is no data directory.
+/// Reads the file with which a running instance announces its URL in the data directory. Returns
+/// `None` if there is no such file, and fails if the directory itself does not exist.
 fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
     if data.is_dir() {
         return Ok(Instance::read(data));
@@ -350,7 +364,8 @@ pub(crate) fn open_directory(
     };
     let name = data.display();
     let opened = SledStore::open_to_read(store_path(data), options, |copy| {
-        // Without signal handlers the command works too.
+        // The store is read from a temporary copy, which a signal should remove. If the handler
+        // can't be installed, the command still works, so the error is ignored.
         let _ = remove_on_signal(copy, None);
     });
     if opened.is_err() {
@@ -375,7 +390,8 @@ pub(crate) fn open_directory(
     Err(CommandError::Failed(why).into())
 }
 
-/// Prefix of the temporary directory that a store is created in.
+/// Prefix of the temporary directory in which `restore` and `import` build a store, before they
+/// give it its final name.
 pub(crate) const TEMP_PREFIX: &str = ".restoring-";
 
 /// Fails if a data directory has an unfinished restore or import instead of a store.
@@ -444,10 +460,11 @@ impl From<ApiError> for CommandError {
     }
 }
 
-/// Far above the size of a page of results.
+/// The largest response that the client reads into memory. It is far above the size of any page of
+/// results.
 const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 
-/// Maximum time until the head of a response.
+/// How long the client waits for the status line and the headers of a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time-out for the health check of an instance that may have ended.
@@ -549,8 +566,8 @@ impl Client {
         self.get_with(path, &query, |body| serde_json::from_slice(body))
     }
 
-    /// Gets a JSON document, and reads it with `parse`. The parser of a large document belongs in
-    /// an optimised crate.
+    /// Gets a JSON document, and reads it with `parse`. For a large document, pass a parser from a
+    /// crate that is compiled with optimisations, so that the parsing is fast.
     pub(crate) fn get_with<T>(
         &self,
         path: &str,
@@ -600,7 +617,8 @@ impl Client {
     ) -> Result<BodyReader, CommandError> {
         response.map_err(|error| match error.with_token_hint() {
             HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
-            // A proxy may answer with a server error after it has passed the command on.
+            // The request changes the cluster, and a proxy may answer with a server error after it
+            // has passed the request on. So the change may have happened.
             HttpError::Status(status) if is_command && status.is_server_error() => {
                 self.outcome_unknown(&format!("it answers {status}"))
             }

@@ -1,4 +1,7 @@
 //! `leasehold nodes`: lists the nodes, and drains, resumes, adds or removes one.
+//!
+//! The command sends a change to the running instance. It then polls `/v1/nodes` until the leases
+//! have moved, and [`Wait`] decides from each answer whether the change is complete.
 
 use std::io::{self, Write};
 use std::thread;
@@ -26,7 +29,8 @@ use crate::query::{Client, InstanceArgs, percent_encode};
 /// How often the progress is fetched.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node that has got no further leases for this number of lease intervals gets none soon.
+/// If a node's number of leases has not changed for this many lease intervals, the command assumes
+/// that no more leases will move, and stops waiting for the node to get its share.
 const MAX_IDLE_INTERVALS: u32 = 4;
 
 /// List, drain, resume, add or remove the nodes of a running cluster
@@ -161,7 +165,8 @@ impl Change {
         })
     }
 
-    /// Returns the result in words, and the nodes at that time.
+    /// Polls the instance until the change is complete, has failed, or `--timeout` has passed.
+    /// Returns a sentence with the result, and the state of the nodes at that time.
     #[allow(clippy::disallowed_methods, reason = "it waits for a real process")]
     fn wait(
         &self,
@@ -187,7 +192,9 @@ impl Change {
         loop {
             let nodes: api::Nodes = client.get("/v1/nodes", &[]).map_err(add_hint)?;
             match wait.progress(&nodes) {
-                // The successors may not serve yet, for example if the node is down.
+                // The node itself is done, but the new holders of its leases may not serve yet, for
+                // example if the node was down. Wait a while longer until every partition has a
+                // lease.
                 Progress::Complete(text) => {
                     let status = client.status().map_err(add_hint)?;
                     let held: u64 = nodes.nodes.iter().map(|node| node.leases).sum();
@@ -345,7 +352,8 @@ impl Wait<'_> {
     }
 }
 
-/// When a node that has returned gets its share.
+/// A sentence that says when leases will move back to a node that was recently unavailable. `None`
+/// if the driver is not holding leases back from it.
 fn describe_trust(node: &NodeStatus) -> Option<String> {
     let seconds = node.trusted_in_ms?.div_ceil(1_000);
     let name = &node.name;
@@ -354,8 +362,8 @@ fn describe_trust(node: &NodeStatus) -> Option<String> {
     ))
 }
 
-/// The number of leases of each node that can take leases, if their shares are even. It leaves out
-/// the leases that draining nodes must keep.
+/// The number of leases that each node would have if they were spread evenly over the nodes that
+/// can take leases. Leases that draining nodes must keep are not counted.
 fn average(nodes: &[NodeStatus]) -> Option<f64> {
     let movable = |node: &NodeStatus| {
         let kept = node.kept.as_ref().map_or(0, |kept| kept.count);

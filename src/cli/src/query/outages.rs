@@ -1,4 +1,7 @@
 //! `leasehold outages`: lists the recorded outages, or explains one.
+//!
+//! The drivers store an outage record for each outage. The command reads these from a running
+//! instance or from the store.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -98,7 +101,8 @@ impl Outages {
                 "{group} has no lease: it does not exist, or was dropped"
             ));
         }
-        // A slow store may have taken seconds.
+        // Read the time again, because the query may have taken seconds on a slow store, and open
+        // outages are counted until now.
         let now = cluster_time(&source)?;
         if self.json {
             return output::print_json(&json!(list));
@@ -124,8 +128,9 @@ impl Outages {
     }
 }
 
-/// The time until which an open outage counts. An outage can be stored long after the last
-/// heartbeat.
+/// The time until which an outage that has not ended is counted. Without a running instance, it is
+/// the later of the last heartbeat and the time stored with the outage records, because these can
+/// be written long after the last heartbeat.
 fn cluster_time(source: &Source) -> Result<ClusterTime, CommandError> {
     let time = source.cluster_time()?;
     let Source::Store(store) = source else {

@@ -1,4 +1,5 @@
-//! The range of `--since` and `--until`.
+//! The flags `--since` and `--until`, with which `sizes` and `outages` select a range of cluster
+//! time.
 
 use clap::Args;
 use leasehold_format::model::time::ClusterTime;
@@ -24,13 +25,12 @@ impl TimeRangeArgs {
         self.since.is_none() && self.until.is_none()
     }
 
-    /// Whether `--until` is given.
     pub(crate) const fn has_end(&self) -> bool {
         self.until.is_some()
     }
 
-    /// Returns the begin (inclusive) and the end (exclusive).
-    /// Fails if the end is not after the begin.
+    /// Returns the start (inclusive) and the end (exclusive) of the range. A value such as `2h`
+    /// counts back from `newest`. Fails if the range is empty.
     pub(crate) fn resolve(
         &self,
         newest: ClusterTime,
@@ -38,7 +38,8 @@ impl TimeRangeArgs {
         let since = self.since.map(|time| time.resolve(newest));
         let until = self.until.map(|time| time.resolve(newest));
         let is_empty = match (self.since, self.until) {
-            // Also if nothing is stored, and both ends are 0.
+            // Compare the durations themselves. If nothing is stored, both resolve to the time 0,
+            // and a valid range would seem empty.
             (Some(PastTime::Ago(since)), Some(PastTime::Ago(until))) => since <= until,
             _ => since
                 .zip(until)

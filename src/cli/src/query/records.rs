@@ -1,4 +1,6 @@
-//! Stored records and leases, for `decode` and `inspect`.
+//! Reads what `decode` and `inspect` show of a data directory, either from its store or from the
+//! instance that runs on it. A *record* in this file is the value that the driver stores at a
+//! renewal: a snapshot or a delta.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -13,18 +15,18 @@ use leasehold_text::json_lines;
 use crate::output::{CommandError, Context, print_with};
 use crate::query::{Client, Source, open_data, read_error};
 
-/// The last record at a revision.
+/// The last snapshot or delta that was stored at or before a given revision.
 pub(crate) struct StoredRecord {
     pub revision: Revision,
     /// A snapshot or a delta.
     pub bytes: Vec<u8>,
-    /// The leases that a delta applies to. `None` for a snapshot, and if an instance has deleted
-    /// the earlier records.
+    /// The leases that a delta applies to. `None` for a snapshot, and if a running instance has
+    /// already deleted the snapshot or the deltas before this one.
     pub previous: Option<DeltaLog>,
 }
 
-/// Reads the last record of a data directory or of the instance that runs on it, at the newest or
-/// the given revision.
+/// Reads the last stored snapshot or delta, at the newest or the given revision. It asks the
+/// instance that runs on the data directory, or else opens the directory.
 pub(crate) fn read_last_record(
     data: &Path,
     revision: Option<Revision>,
@@ -60,7 +62,8 @@ pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<()
             return Ok(());
         }
         lines.consume(part.len());
-        // The part must not end within a character.
+        // Extend the part to the end of its line. Output to a terminal is escaped, which only works
+        // on whole UTF-8 characters.
         lines.read_until(b'\n', &mut part).context(client.url())?;
         print_with(|out| out.write_all(&part))?;
     }
@@ -96,7 +99,9 @@ fn fetch_last_record(
     })
 }
 
-/// Fetches the last record, or the one with an index, and its revision.
+/// Fetches the last snapshot or delta that was stored at or before the revision `at`, and returns
+/// it with its own revision. With `index`, it fetches an earlier part of the same series instead: 0
+/// is the snapshot, and 1 is the first delta after it.
 fn fetch_record(
     client: &Client,
     at: Option<Revision>,

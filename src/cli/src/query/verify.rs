@@ -1,4 +1,7 @@
 //! `leasehold verify`: checks everything in a store.
+//!
+//! The checks themselves are in other crates. This module opens the store, adds sled's check of its
+//! own file, and prints the findings with advice on how to recover.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -40,7 +43,8 @@ pub(crate) struct Verify {
     json: bool,
 }
 
-/// The default applies also to damaged metadata, so that the rest is still verified.
+/// The lowest maximum skew with which the cluster has run. If the cluster record is missing or
+/// damaged, this is the default skew, so that the rest of the store can still be verified.
 fn lowest_max_skew(store: &dyn Metastorage) -> Duration {
     read_catalog(store)
         .ok()
@@ -99,8 +103,8 @@ impl Verify {
     }
 }
 
-/// Adds damage of sled's file to a report. If a value lies in the damaged place, the report has the
-/// finding already.
+/// Adds damage in sled's file to a report, unless it is listed already. It is listed if a value
+/// that was verified lies in the damaged part of the file.
 fn add_unless_listed(report: &mut VerifyReport, what: String) {
     if !report.damage.iter().any(|finding| finding.what == what) {
         report.damaged += 1;

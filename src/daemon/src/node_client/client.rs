@@ -1,4 +1,6 @@
-//! `NodeDirectory`: sends requests to the HTTP servers of connected nodes.
+//! Sends requests from a driver to the HTTP servers of its connected nodes. The [`NodeDirectory`]
+//! looks up a node's address in the view. The statistics poller uses it to fetch the load of each
+//! node.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use thiserror::Error;
 
 use crate::view::View;
 
-/// Maximum size of a JSON response, bytes: the summary of 100,000 tables.
+/// Maximum size of a JSON response in bytes. It is enough for a node's summary of 100,000 tables.
 const MAX_JSON_SIZE: usize = 8 * 1024 * 1024;
 
 /// Why a request to a node failed.
@@ -39,7 +41,7 @@ pub(crate) enum NodeClientError {
     /// There is no response, or the connection broke.
     #[error("it does not answer: {0}")]
     Unreachable(String),
-    /// The time-out is over.
+    /// The request took longer than this time-out.
     #[error("it took longer than {0:?}")]
     Timeout(Duration),
     /// The response reports an error.
@@ -57,7 +59,8 @@ pub(crate) enum NodeClientError {
     /// The response is from another node, or from another incarnation.
     #[error("`{0}` answers, or another incarnation of the node")]
     WrongNode(String),
-    /// The node has no statistics of the window. It has just started, or its clock is behind.
+    /// The node has no statistics of the requested window, because it has just started or its clock
+    /// is behind.
     #[error("it has not measured the last 10 s yet")]
     NoWindow,
 }
@@ -83,8 +86,9 @@ pub struct NodeDirectory {
 }
 
 impl NodeDirectory {
-    /// The nodes that are connected according to `view`, with the token that their servers may
-    /// require. If this process has TLS, their servers must have it too.
+    /// Creates a directory of the nodes that are connected according to `view`. `token` is sent
+    /// with each request, because their servers may require it. If this process has TLS, their
+    /// servers must have it too.
     pub fn new(view: Arc<View>, token: Option<&BearerTokens>, tls: &Tls) -> Self {
         let http = HttpClient::new(token, tls, RESPONSE_TIMEOUT);
         let tls = tls.clone();

@@ -1,4 +1,8 @@
-//! `StatisticsPoller`: fetches the load of all connected nodes after each window.
+//! Fetches the load and the key statistics of all connected nodes, for `leasehold driver`.
+//!
+//! A node measures its client requests in *windows* of 10 s. After each window, the
+//! [`StatisticsPoller`] requests it from every node. The result goes to the view for `/v1/hot`, and
+//! its costs go to the driver, which can move leases to balance the load.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +27,8 @@ use crate::commands::{Command, CommandQueue, DriverCommand};
 use crate::node_client::client::{NodeClientError, NodeDirectory, content_type, read_json};
 use crate::node_loads::NodeLoad;
 
-/// Time from the end of a window until it is fetched: the clocks of nodes may be behind.
+/// How long after the end of a window it is fetched. The delay is needed because the clocks of
+/// nodes may be behind.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum delay between two attempts.
@@ -38,10 +43,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of tables in a request, if the whole snapshot would be too large.
 const MAX_TABLES_PER_REQUEST: usize = 64;
 
-/// Minimum limit of a response, bytes.
+/// A response may always have this many bytes, even if the node's share of the memory is smaller.
 const MIN_RESPONSE_LIMIT: usize = 64 * 1024;
 
-/// Minimum limit of a response for a single table, bytes: such a response can't be split.
+/// A response for a single table may always have this many bytes, because its request can't be
+/// split any further.
 const MIN_TABLE_RESPONSE_LIMIT: usize = 4 * 1024 * 1024;
 
 /// Settings of the poller.
@@ -78,7 +84,7 @@ pub struct StatisticsPoller {
     requests: JoinSet<()>,
 }
 
-/// What all requests share.
+/// The state that the tasks for all nodes share.
 struct PollerContext {
     directory: NodeDirectory,
     commands: CommandQueue,
@@ -111,7 +117,9 @@ impl StatisticsPoller {
     async fn poll_windows(mut self) {
         loop {
             let time = self.context.directory.view.status().cluster_time();
-            // The time goes back if this driver's clock was fast and has been corrected.
+            // Any other window is requested, not only a later one, because cluster time goes back
+            // if this driver's clock was fast and has been corrected. See the test
+            // `polling_continues_after_the_clock_was_set_back`.
             if let Some(window) = newest_window(time)
                 && self.window != Some(window)
             {
@@ -150,7 +158,8 @@ fn newest_window(time: ClusterTime) -> Option<u64> {
     window_at(time - GRACE).checked_sub(1)
 }
 
-/// Time until the window that contains `time` is fetched from nodes that answer at once.
+/// How long it takes from `time` until the window that contains `time` has ended and has been
+/// fetched, if the nodes answer at once.
 pub(crate) fn next_report_in(time: ClusterTime) -> Duration {
     window_start(window_at(time) + 1) - time + GRACE + 3 * POLL_INTERVAL
 }
@@ -196,14 +205,17 @@ impl PollerContext {
             .send(Command::Driver(DriverCommand::Load(report)));
     }
 
-    /// Shows an error in the view, and logs it if it is not the latest error of the node. That a
-    /// node has ended or just started is logged elsewhere, and an embedded node has no server.
+    /// Shows an error in the view, and logs a warning unless it repeats the node's previous error.
+    ///
+    /// Three errors are normal and get no warning: the node has disconnected or has just started,
+    /// both of which are logged elsewhere, or it is an embedded node without an HTTP server.
     fn on_error(&self, node: &NodeName, error: &NodeClientError) {
         let is_normal = matches!(
             error,
             NodeClientError::Disconnected | NodeClientError::NoWindow | NodeClientError::NoAddress
         );
-        // The text may come from another program.
+        // The text may come from any program at the node's address, so shorten it and remove
+        // control characters before it reaches the log.
         let replace_control = |c: char| if c.is_control() { ' ' } else { c };
         let error = error.to_string();
         let error = error.chars().take(MAX_ERROR_LENGTH).map(replace_control);
@@ -233,9 +245,9 @@ async fn sleep(time: Duration) {
 pub(crate) struct StatisticsRequest {
     /// The node and incarnation to fetch from. A restarted node does not match.
     pub node: Incarnation,
-    /// The window.
+    /// The number of the window of 10 s to fetch.
     pub window: u64,
-    /// Whether to request the binary encoding. The response may have another one.
+    /// Whether to request the binary encoding. A node of an older release answers in JSON anyway.
     pub use_binary: bool,
     /// Maximum size of the statistics in memory, bytes.
     pub max_memory: usize,
@@ -320,7 +332,8 @@ impl StatisticsRequest {
     }
 }
 
-/// Splits tables into chunks of at most `max_bytes`. A larger table is a chunk of its own.
+/// Splits the tables into runs whose statistics take at most `max_bytes`, one run for each request.
+/// A larger table gets a request of its own.
 fn table_chunks(tables: &[TableSummary], max_bytes: u64) -> impl Iterator<Item = &[TableSummary]> {
     let mut rest = tables;
     std::iter::from_fn(move || {

@@ -1,4 +1,6 @@
-//! `App`: the state that all request handlers share.
+//! The state that all request handlers of a driver's server share. Besides the view and the command
+//! queue, [`App`] holds the limits on threads, memory and streams that keep many clients from
+//! overloading the process.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,27 +23,31 @@ use crate::server::extract::{ApiError, Json};
 use crate::server::memory::MemoryBudget;
 use crate::view::View;
 
-/// Blocking requests that run at the same time. Others wait.
+/// Maximum number of requests that work on blocking threads at the same time. Further requests
+/// wait.
 const MAX_BLOCKING_REQUESTS: usize = 4;
 
-/// Connected node processes. Like the limit below, it is separate from that for other connections.
+/// Maximum number of connected node processes. They don't count towards the limit for ordinary HTTP
+/// connections.
 pub(crate) const MAX_NODE_CONNECTIONS: usize = 1_024;
 
-/// Backups that are sent at the same time.
+/// Maximum number of backups that are sent at the same time.
 const MAX_BACKUPS: usize = 2;
 
-/// Open event streams.
+/// Maximum number of open event streams. They don't count towards the limit for ordinary HTTP
+/// connections.
 const MAX_EVENT_STREAMS: usize = 128;
 
 /// Memory that is reserved for a large JSON response before its size is known.
 const JSON_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
-/// What a server gives access to.
+/// Everything that the caller of `serve` provides to the HTTP server of a driver or a simulated
+/// cluster.
 #[derive(Clone)]
 pub struct Service {
     /// The state of the cluster.
     pub view: Arc<View>,
-    /// Changes the cluster. `None` if the server is read-only.
+    /// The queue through which handlers change the cluster. `None` if the server is read-only.
     pub commands: Option<CommandQueue>,
     /// Validates the body of `POST /v1/operations`.
     pub parse_operation: OperationParser,
@@ -61,7 +67,8 @@ pub(crate) struct App {
     pub format_sizes: Arc<FormatSizes>,
     pub request_metrics: RequestMetrics,
     blocking_permits: Arc<Semaphore>,
-    /// A permit of its own, so that `/metrics` answers while other requests block.
+    /// Only `/metrics` uses this permit for a blocking thread, so it answers even while other
+    /// requests hold all of `blocking_permits`.
     pub metrics_permit: Arc<Semaphore>,
     pub node_permits: Arc<Semaphore>,
     pub backup_permits: Arc<Semaphore>,
@@ -88,7 +95,8 @@ impl App {
         }
     }
 
-    /// Brings the exchange in the view up to date.
+    /// Asks the event loop to copy the present peers and traffic counts into the view, and waits
+    /// briefly for that.
     pub(crate) async fn refresh_exchange(&self) {
         if let Some(commands) = &self.commands {
             commands.refresh_exchange().await;

@@ -34,7 +34,8 @@ use crate::server::roles::AccessRole;
 /// Authentication and permissions of a server.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// The tokens with the role `node`. This process sends the first one to others.
+    /// The tokens with the role `node`. This process also sends the first one with its own
+    /// requests to other processes.
     pub token: Option<BearerTokens>,
     /// The tokens with the role `reader`.
     pub reader_tokens: Option<BearerTokens>,
@@ -77,13 +78,15 @@ impl Credentials {
 /// The sender of a request.
 struct Caller {
     role: AccessRole,
-    /// Its credentials, without secrets.
+    /// A description of the caller's token and certificate for the log. It contains no secret.
     name: String,
-    /// The names under which it may join as a node. `None` allows any.
+    /// The names under which the caller may join as a node. `None` allows any name.
     node_names: Option<Vec<String>>,
 }
 
-/// The permission of a request. Each authorized request has it as an extension.
+/// The credentials of an authorized request, and the role that its route needs. Each such request
+/// carries this as an extension, so that a long-lived response can end when the credentials become
+/// invalid.
 #[derive(Clone)]
 pub(crate) struct Permission {
     access: Arc<Access>,
@@ -132,8 +135,8 @@ impl Access {
         self.tokens().next().is_some() || self.tls.verifies_clients()
     }
 
-    /// The role of a token, and its entry in a file. One that is in several files has the lowest of
-    /// their roles.
+    /// Finds a token in the token files, and returns its role and its entry. A token that is in
+    /// several files has the lowest of their roles.
     pub fn find_token(&self, secret: &str) -> Option<(AccessRole, BearerToken)> {
         self.tokens().find_map(|(role, tokens)| {
             let tokens = tokens.current();
@@ -144,9 +147,11 @@ impl Access {
         })
     }
 
-    /// A client with a token and a certificate has the higher of their roles, and the node names
-    /// that both allow. With an expired certificate it has no role: a new connection would be
-    /// refused.
+    /// Determines the role of a client from its credentials.
+    ///
+    /// A client with both a token and a certificate has the higher of their roles, and the node
+    /// names that both allow. A client whose certificate has expired is anonymous, because a new
+    /// connection with that certificate would be refused.
     fn authenticate(&self, credentials: &Credentials) -> Caller {
         if !self.has_credentials() {
             return Caller {
@@ -257,7 +262,8 @@ pub(super) async fn check(
                 ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
             })?
         }
-        // The router's fallback responds with an error.
+        // No route matches, so the router's fallback will respond with an error. Any reader may see
+        // that error.
         None => AccessRole::Reader,
     };
     let credentials = Credentials::of(&request);
@@ -280,7 +286,8 @@ pub(super) async fn check(
     }
     let mut span = Span::none();
     if required == AccessRole::Admin || path == CONNECT_PATH {
-        // Before the handler: a change is also made if its client does not wait for the response.
+        // Log before the handler runs. If the client disconnects early, the change is still made,
+        // but the code after the handler never runs.
         info!(%method, path, by, from, "request authorized");
         span = info_span!("request", by, from);
     }
@@ -304,7 +311,8 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 /// Whether a request comes from a page of this server, or not from a web page.
 fn is_same_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else {
-        // Links and images have no `Origin`.
+        // A browser sends no `Origin` for links and images, but `Sec-Fetch-Site` still says where
+        // they come from. Other clients send neither header.
         return headers
             .get("sec-fetch-site")
             .is_none_or(|site| site == "same-origin" || site == "none");

@@ -1,7 +1,9 @@
-//! TCP connections of the HTTP server: their number, buffers, time-outs and TLS handshakes.
+//! Accepts the TCP connections of the HTTP server, and limits their number, buffers and time-outs.
+//! It also runs the TLS handshakes.
 //!
-//! When all slots are taken, a new connection replaces an existing one. Idle connections, half-sent
-//! requests and clients that never read therefore cannot keep others out.
+//! Each connection takes one of a fixed number of *slots*. When all slots are taken, a new
+//! connection replaces an existing one. Idle connections, half-sent requests and clients that never
+//! read therefore cannot keep others out.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -32,8 +34,8 @@ use tracing::{debug, warn};
 use crate::server::app::ShutdownSignal;
 use crate::server::extract::PeerAddress;
 
-/// Connections at the same time, without those that have [released](ConnectionSlot::release) their
-/// slot.
+/// Maximum number of open connections. Those that have [released](ConnectionSlot::release) their
+/// slot, such as event streams, don't count.
 const MAX_CONNECTIONS: usize = 512;
 
 /// Time for a TLS handshake.
@@ -48,12 +50,12 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Buffer of a connection in each direction, bytes. Limits the head of a request.
 const MAX_BUFFER: usize = 64 * 1024;
 
-/// Unsent bytes in the kernel's send buffer of a connection. The default is megabytes, which the
-/// server would fill for clients that never read.
+/// Maximum number of unsent bytes in the kernel's send buffer of a connection. The default is
+/// megabytes, which the server would fill for clients that never read.
 #[cfg(target_os = "linux")]
 const MAX_UNSENT: u32 = 128 * 1024;
 
-/// Connections that wait in the kernel to be accepted.
+/// Maximum number of connections that wait in the kernel to be accepted.
 #[cfg(target_os = "linux")]
 const LISTEN_BACKLOG: i32 = 1_024;
 
@@ -80,7 +82,7 @@ async fn accept_connections(
     router: Router,
     mut shutdown: BoxFuture<'_, ()>,
 ) {
-    // Tokio has set a backlog of 128.
+    // Tokio listens with a backlog of only 128. On Linux, calling `listen` again raises it.
     #[cfg(target_os = "linux")]
     if let Err(error) = socket2::SockRef::from(&listener).listen(LISTEN_BACKLOG) {
         debug!(%error, "listen backlog not increased");
@@ -147,7 +149,8 @@ async fn accept_connections(
     }
     drop((listener, signal));
     let _ = stop.send(true);
-    // Each open connection holds a clone of the signal.
+    // Each open connection holds a clone of the shutdown signal, so `closed` completes when the
+    // last connection has ended.
     let _ = timeout(SHUTDOWN_TIMEOUT, stop.closed()).await;
 }
 
@@ -156,7 +159,8 @@ async fn accept(listener: &TcpListener, slots: &ConnectionSlots) -> (TcpStream, 
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                // Responses are short. Without this they would wait for an acknowledgement.
+                // Turn off Nagle's algorithm. Responses are short, and would otherwise wait for the
+                // TCP acknowledgement of earlier bytes.
                 let _ = stream.set_nodelay(true);
                 #[cfg(target_os = "linux")]
                 let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT);
@@ -170,7 +174,8 @@ async fn accept(listener: &TcpListener, slots: &ConnectionSlots) -> (TcpStream, 
                         | io::ErrorKind::ConnectionAborted
                         | io::ErrorKind::ConnectionReset
                 ) => {}
-            // Most likely there are too many open files.
+            // Most likely the process has too many open files. Closing another connection frees one
+            // for the next attempt.
             Err(error) if slots.close_one() => {
                 debug!(%error, "accept failed: closed another connection");
                 sleep(Duration::from_millis(1)).await;
@@ -192,7 +197,8 @@ struct ConnectionSlots {
 
 #[derive(Debug, Default)]
 struct Connections {
-    /// Numbers connections and requests in the order of their start.
+    /// A counter that grows with each new connection and each request. It provides the ids of
+    /// connections, and the order of their last requests.
     sequence: u64,
     open: HashMap<u64, Connection>,
 }
@@ -254,7 +260,7 @@ impl Connections {
         self.sequence
     }
 
-    /// Closes a connection of the address that has the most. Among these, the one whose last
+    /// Closes one connection of the IP address that has the most connections: the one whose last
     /// request is the oldest. A client that opens many connections thus replaces its own.
     fn close_one(&mut self) -> bool {
         let mut count_by_peer = HashMap::<_, usize>::new();
@@ -291,9 +297,9 @@ impl ConnectionSlot {
         self.slots.lock().open.remove(&self.id);
     }
 
-    /// Frees the slot for a long response, so that no new connection replaces this one. The caller
-    /// limits the number of such connections. The response needs the returned header: the
-    /// connection closes after it.
+    /// Gives up the slot before a long response, such as an event stream, so that no new connection
+    /// replaces this one. The caller must limit the number of such responses itself. It must also
+    /// add the returned header to the response, which closes the connection afterwards.
     #[must_use]
     pub(crate) fn release(&self) -> [(HeaderName, &'static str); 1] {
         self.free();

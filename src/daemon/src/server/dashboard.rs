@@ -1,4 +1,5 @@
-//! The dashboard: `/` and the files of its page.
+//! Serves the dashboard: `/`, and its scripts and styles under `/page/`. The files are in the
+//! folder `page`, and are compiled into the program.
 
 use axum::Extension;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
@@ -93,7 +94,8 @@ fn file(name: &str) -> Result<impl IntoResponse + use<>, ApiError> {
     let headers = [
         (CONTENT_TYPE, content_type),
         (CONTENT_SECURITY_POLICY, SECURITY_POLICY),
-        // Another release has other files under the same names.
+        // The browser must not reuse cached files, because another release has other files under
+        // the same names.
         (CACHE_CONTROL, "no-cache"),
     ];
     Ok((Extension(Accounted), headers, content))

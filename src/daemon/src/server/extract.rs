@@ -100,7 +100,8 @@ impl From<StoreError> for ApiError {
             StoreError::Compacted { .. } => {
                 format!("{error}. The flag --retain of `run` and `driver` sets how long it is kept")
             }
-            // The reason can end with lines of advice, so the hint belongs into its message.
+            // The reason can end with further lines of advice. Append the hint to its main message,
+            // so that it does not end up after those lines.
             StoreError::Damaged(reason) => {
                 let message = format!("{}{DAMAGE_HINT}", reason.message());
                 StoreError::Damaged(reason.with_message(message)).to_string()
@@ -172,7 +173,8 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     }
 }
 
-/// An id whose text takes all parameters of a path: `table/7` or `table/7/3`.
+/// An id that is parsed from all parameters of the path, joined by slashes, such as `table/7` or
+/// `table/7/3`.
 pub(crate) struct IdPath<T>(pub T);
 
 impl<S: Send + Sync, T: FromStr<Err: Display>> FromRequestParts<S> for IdPath<T> {

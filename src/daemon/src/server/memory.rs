@@ -23,14 +23,15 @@ use crate::server::extract::ApiError;
 /// Memory for all responses together, bytes.
 const MAX_RESPONSE_MEMORY: usize = 64 * 1024 * 1024;
 
-/// Smaller responses do not count, because the number of connections limits them.
+/// Responses of up to this many bytes need no reservation, because the limit on connections already
+/// bounds their total size.
 const MAX_UNCOUNTED_BYTES: usize = 16 * 1024;
 
 /// Time that a request waits for memory.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Lets one stream at a time send a chunk and go on to the next. Hundreds of streams would
-/// otherwise occupy all threads of the runtime.
+/// All streamed responses take turns at this lock, once for each piece of their bodies. Hundreds of
+/// streams would otherwise occupy all threads of the runtime.
 static STREAM_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// Memory for responses. Clones share the budget.
@@ -72,15 +73,16 @@ impl MemoryReservation {
             drop(self.0.split(surplus));
             return Ok(());
         }
-        // Does not wait, because the finished response already occupies the memory.
+        // The response is larger than its reservation. Fail instead of waiting for more of the
+        // budget, because the response would occupy its memory during the wait.
         let budget = Arc::clone(self.0.semaphore());
         let more = budget.try_acquire_many_owned((needed - reserved) as u32);
         self.0.merge(more.map_err(|_| memory_exhausted())?);
         Ok(())
     }
 
-    /// Keeps the memory reserved until the response is sent. If its size is known, reserves exactly
-    /// that.
+    /// Keeps the memory reserved until the response is sent. If the size of the body is known, the
+    /// reservation is first adjusted to that size.
     pub(crate) async fn hold_until_sent(
         mut self,
         response: Response,

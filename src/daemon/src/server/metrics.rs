@@ -1,4 +1,6 @@
-//! `/metrics`: all metrics of an instance for Prometheus, in the OpenMetrics text format.
+//! `/metrics` of drivers and nodes: all metrics for Prometheus, in the OpenMetrics text format. The
+//! counters and histograms of the event loop are kept in the view. The gauges are computed here for
+//! each request.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,7 +44,8 @@ const STATES: [LeaseState; 4] = [
     LeaseState::Expired,
 ];
 
-/// Number of lines that the queue of standard error has dropped.
+/// Counts the log lines that were dropped because standard error was not read fast enough. The
+/// program sets it when it starts its log.
 pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// `GET /metrics`
@@ -69,15 +72,15 @@ pub(crate) async fn metrics(State(app): State<App>) -> Result<Response, ApiError
 /// Totals of the client requests to a node. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct ClientRequestMetrics {
-    /// Rows that the node has served.
+    /// Client requests that the node has served. Each request is one row of a chunk.
     pub served: Counter,
-    /// Rows that the node has refused.
+    /// Client requests that the node has refused, because it did not serve their partition.
     pub refused: Counter,
     /// Chunks that the node has received.
     pub chunks: Counter,
-    /// Size of these chunks before compression, bytes.
+    /// Size of the received chunks before compression, bytes.
     pub raw_bytes: Counter,
-    /// Size of these chunks as received, bytes.
+    /// Size of the received chunks on the wire, bytes.
     pub wire_bytes: Counter,
 }
 
@@ -432,7 +435,7 @@ fn register_process(registry: &mut Registry) {
     let cpu = ConstCounter::new(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9);
     registry.register_with_unit("process_cpu", "Processor time", Unit::Seconds, cpu);
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
-        // One of them is the directory itself.
+        // Don't count the descriptor that `read_dir` has opened for the listing.
         let files = ConstGauge::new(files.count().saturating_sub(1) as u64);
         registry.register("process_open_fds", "Open files and sockets", files);
     }

@@ -52,7 +52,8 @@ async fn serve_until(listener: TcpListener, service: Service, shutdown: BoxFutur
         let _ = stop.send(true);
     };
     serve_connections(listener, tls, routes::router(app), Box::pin(shutdown)).await;
-    // Node connections still send their last packets.
+    // Give the connections to nodes some time to send their last packets. Each one holds a permit
+    // until it is closed.
     let all_closed = node_permits.acquire_many(MAX_NODE_CONNECTIONS as u32);
     let _ = timeout(CLOSE_TIMEOUT * 2, all_closed).await;
 }

@@ -39,18 +39,20 @@ use crate::server::routes::{method_not_allowed, with_layers};
 use crate::server::sidecar::{self, HeldLease};
 use crate::view::stall_error;
 
-/// Client requests that are served at once. The node handles no packet meanwhile.
+/// Maximum number of client requests that are counted under one lock of the node. The node handles
+/// no packet while it is locked.
 const MAX_REQUESTS_PER_CALL: usize = 512;
 
 /// Maximum number of leases in a response.
 const MAX_LEASES: usize = 10_000;
 
-/// What the server of a node gives access to.
+/// Everything that the caller of [`serve`] provides to the HTTP server of a node.
 #[derive(Clone, Debug)]
 pub struct NodeService {
-    /// The node.
+    /// The running node, which handlers lock for each call.
     pub node: NodeHandle,
-    /// The node as an [`EmbeddedNode`], if it has drivers to ask for holders.
+    /// The same node as an [`EmbeddedNode`], through which `/v1/route` asks a driver for the
+    /// holder of a partition. `None` if the node has no drivers.
     pub embedded: Option<EmbeddedNode>,
     /// Authentication and permissions.
     pub access: Access,
@@ -163,7 +165,7 @@ async fn open_api() -> Json<&'static Value> {
         document["info"]["title"] = "leasehold node".into();
         document["info"]["description"] =
             "The leases of one node, for the service that runs next to it.".into();
-        // These describe routes of drivers.
+        // The base document is shared with drivers. Remove the parts that only their routes use.
         document["tags"] = json!([]);
         document["components"]["requestBodies"] = json!({});
         if let Some(responses) = document["components"]["responses"].as_object_mut() {

@@ -26,7 +26,7 @@ pub(crate) struct RouteMethod<S = App> {
     method: &'static str,
     description: Value,
     parameters: Vec<Value>,
-    /// Generate the schemas of the JSON responses.
+    /// Functions that add the schemas of this method's JSON responses to the document.
     schemas: Vec<fn(&mut SchemaGenerator) -> Schema>,
 }
 
@@ -35,7 +35,7 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
         Self::new("get", path, routing::get(handler))
     }
 
-    /// `handler` must be for this method only.
+    /// Begins the description of `method` on `path`. `handler` must accept only that HTTP method.
     pub(crate) fn new(method: &'static str, path: &'static str, handler: MethodRouter<S>) -> Self {
         let segments = path.split('/');
         let names = segments.filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
@@ -58,28 +58,29 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
         self
     }
 
-    /// Puts the method into a group.
+    /// Sets the OpenAPI tag, which is the heading under which the method is listed.
     pub(crate) fn tag(self, tag: &str) -> Self {
         self.with("tags", json!([tag]))
     }
 
-    /// Id and summary.
+    /// Sets the method's `operationId` and its summary of one line.
     pub(crate) fn summary(self, id: &str, summary: &str) -> Self {
         self.with("operationId", id.into())
             .with("summary", summary.into())
     }
 
-    /// What the summary leaves out.
+    /// Sets a longer description, which is shown in addition to the summary.
     pub(crate) fn details(self, details: &str) -> Self {
         self.with("description", details.into())
     }
 
-    /// Query parameters: the fields of `T`.
+    /// Describes each field of `T` as a query parameter.
     pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
         let mut schema = request_schema::<T>().to_value();
         let fields = schema["properties"].as_object_mut().map(std::mem::take);
         for (name, mut schema) in fields.unwrap_or_default() {
-            // An optional parameter is absent, not null.
+            // schemars gives an `Option` two types, the second of which is null. A query parameter
+            // can only be absent, so keep just the first type.
             if let Some(kind) = schema["type"].get(0).cloned() {
                 schema["type"] = kind;
             }
@@ -92,23 +93,23 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
         self
     }
 
-    /// An optional JSON body.
+    /// Describes the request body as optional JSON with the schema of `T`.
     pub(crate) fn body<T: JsonSchema>(self) -> Self {
         let content = json!({"application/json": {"schema": request_schema::<T>()}});
         self.request(json!({"content": content}))
     }
 
-    /// Any other body.
+    /// Sets the description of the request body to a literal OpenAPI object.
     pub(crate) fn request(self, body: Value) -> Self {
         self.with("requestBody", body)
     }
 
-    /// The usual response: status 200 and JSON.
+    /// Describes the usual response: status 200, and JSON with the schema of `T`.
     pub(crate) fn returns<T: JsonSchema>(self) -> Self {
         self.json::<T>(200, "Success")
     }
 
-    /// A response in JSON.
+    /// Describes a response with this status, and JSON with the schema of `T`.
     pub(crate) fn json<T: JsonSchema>(mut self, status: u16, description: &str) -> Self {
         self.schemas.push(SchemaGenerator::subschema_for::<T>);
         let schema = reference("schemas", &T::schema_name());
@@ -119,7 +120,7 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
         )
     }
 
-    /// A response in other media types.
+    /// Describes a response with status 200 in one of these media types, without a schema.
     pub(crate) fn media(self, description: &str, types: &[&str]) -> Self {
         let content: Value = types
             .iter()
@@ -128,7 +129,7 @@ impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
         self.response(200, json!({"description": description, "content": content}))
     }
 
-    /// Any other response.
+    /// Sets the description of the response with this status to a literal OpenAPI object.
     pub(crate) fn response(mut self, status: u16, response: Value) -> Self {
         self.description["responses"][status.to_string()] = response;
         self
@@ -146,7 +147,7 @@ pub(crate) fn document<S>(methods: Vec<RouteMethod<S>>) -> Value {
     let mut document: Value = serde_json::from_str(BASE).expect("openapi.json is valid JSON");
     document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     let mut generator = generator(SchemaSettings::draft2020_12().for_serialize());
-    // BASE refers to it.
+    // No route names `Problem`, but the error responses in `BASE` refer to its schema.
     generator.subschema_for::<Problem>();
     for mut route in methods {
         for generate in route.schemas {

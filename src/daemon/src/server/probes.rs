@@ -1,4 +1,6 @@
-//! `/livez` and `/readyz`: lists of named checks, with the parameters that they have in etcd.
+//! The shared code of `/livez` and `/readyz`, the *probes* that a supervisor such as Kubernetes
+//! calls. Each probe is a list of named checks, and takes the parameters `verbose` and `exclude`,
+//! as in etcd.
 
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;

@@ -1,4 +1,5 @@
-//! [`AccessRole`]: what a client may do, and the role that each route needs.
+//! The roles of clients, and the table of the role that each route needs. `auth.rs` checks every
+//! request against this table, so a new route must be added here.
 
 use std::fmt;
 
@@ -43,9 +44,10 @@ const RULES: &[(AccessRole, &str, &[&str])] = &[
         "/v1/timeline",
     ]),
     (AccessRole::Node, "GET", &[CONNECT_PATH]),
-    // The load that these requests report can move leases.
+    // A reader may not send client requests, because the load that they add can make the driver
+    // move leases.
     (AccessRole::Node, "POST", &["/v1/requests"]),
-    // A backup delays the compaction of the store.
+    // A backup only reads, but it needs an administrator because it delays history compaction.
     (AccessRole::Admin, "GET", &["/v1/backup"]),
     (AccessRole::Admin, "POST", &[
         "/v1/init",

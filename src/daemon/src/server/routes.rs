@@ -1,4 +1,6 @@
-//! Route table of `leasehold run`, and the layers around all routes.
+//! The table of all routes of `leasehold run` and `leasehold driver`. Each entry has both the
+//! handler and its description for `/openapi.json`. This file also has the layers (authorization,
+//! limits and metrics) that every server puts around its routes.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -46,13 +48,13 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time from the head of a request to the head of its response. Includes the request body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Describes the response to a change that takes some time.
+/// The description of the status 202 in `/openapi.json`.
 const IN_PROGRESS: &str = "The change is in progress";
 
 static OPEN_API: LazyLock<String> =
     LazyLock::new(|| openapi::document(route_methods()).to_string());
 
-/// Router of `leasehold run`.
+/// The router of `leasehold run` and `leasehold driver`.
 pub(crate) fn router(app: App) -> Router {
     let routes = route_methods().into_iter();
     let routes = routes.fold(Router::new(), |router, route| {
@@ -70,7 +72,8 @@ pub(crate) fn router(app: App) -> Router {
     with_layers(routes, app.access, app.memory, app.request_metrics)
 }
 
-/// Holds a response back until all that it shows as stored is durable.
+/// Syncs the store before a response is sent, so that a client sees nothing that a crash could
+/// undo. Only a store that defers its syncs needs this.
 async fn sync_store(
     State(view): State<Arc<View>>,
     response: Response,
@@ -337,7 +340,8 @@ pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
 }
 
-/// Limits the time until the response begins, and records it.
+/// Middleware that responds with 503 if a handler takes longer than `REQUEST_TIMEOUT`, and records
+/// the status and the duration of each request in the metrics.
 #[allow(clippy::disallowed_methods, reason = "measures real time")]
 async fn measure_request(
     State(metrics): State<RequestMetrics>,

@@ -1,5 +1,6 @@
-//! The routes of a node for a service in another process: what [`EmbeddedNode`] gives to one in the
-//! same.
+//! The routes with which a service uses the `leasehold node` that runs next to it, as a *sidecar*.
+//! They offer over HTTP what [`EmbeddedNode`] offers to a Rust program: the fencing token of a
+//! partition, the node that holds a partition, and a stream of lease events.
 
 use axum::Extension;
 use axum::extract::State;
@@ -21,8 +22,8 @@ use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, Query};
 
-/// Permits for event streams. The node's thread compares all its leases for each one after a
-/// change.
+/// Limits the number of open event streams. Each stream is costly, because after every change the
+/// node's thread compares all its leases with those that the stream has reported.
 static STREAMS: Semaphore = Semaphore::const_new(16);
 
 /// A lease under which the node serves.

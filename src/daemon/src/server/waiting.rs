@@ -1,5 +1,6 @@
-//! The server of a driver whose store has no cluster yet: the probes, `POST /v1/init`, and the
-//! reason for all other requests.
+//! The temporary server of a driver whose store has no cluster yet. It answers the health checks,
+//! and creates the cluster on `POST /v1/init`. All other requests get 503 with the reason why the
+//! driver waits. Once the store has a cluster, this server ends and the driver starts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::server::probes::Probe;
 use crate::server::routes::with_layers;
 use crate::store_client::OpenStore;
 
-/// Time between two reads of the record.
+/// Time between two attempts to read the cluster record.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
@@ -109,7 +110,8 @@ async fn initialize(
     let result = spawn_blocking(initialize).await;
     match result.map_err(|_| ApiError::internal("internal error: see the server's log"))? {
         Ok(cluster) => {
-            // This ends the pause before the next read.
+            // Changing the reason also wakes `serve_until_initialized`, so that it finds the new
+            // cluster at once.
             state.reason.send_replace("it is starting".to_owned());
             Ok((StatusCode::CREATED, Json(cluster)))
         }

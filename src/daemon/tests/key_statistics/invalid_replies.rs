@@ -149,7 +149,7 @@ impl Valid {
 /// The replies of a node, and the error that the driver reports.
 type Case = (fn(&Valid) -> Replies, &'static str);
 
-/// Replies that only the time-out of a request ends.
+/// The cases in which a node never completes its reply, so that the driver's request times out.
 const SLOW_CASES: &[Case] = &[
     (|_| [(Vec::new(), Then::Wait), no_reply()], "took longer"),
     (

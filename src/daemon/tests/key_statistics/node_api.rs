@@ -142,7 +142,8 @@ async fn invalid_requests_get_an_error_that_names_the_problem() {
     assert_eq!(send(&locked, "GET", "/v1/key-statistics", "").await.0, 401);
     assert_eq!(send(&locked, "POST", "/v1/requests", "[]").await.0, 401);
     assert_eq!(send(&locked, "GET", "/v1/leases", "").await.0, 401);
-    // This node has no event loop, and would count as standing still 3 s after its start.
+    // This node has no event loop that updates its summary, so the health check would report it as
+    // stalled 3 s after its start.
     locked
         .handle
         .summaries()

@@ -1,5 +1,5 @@
-//! The driver polls the key statistics of its nodes: of older releases, of failing nodes, in
-//! limited memory.
+//! Tests how the driver polls the key statistics of its nodes, including nodes of older releases,
+//! nodes that fail, and statistics that exceed the driver's memory limit.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use tokio::task::JoinHandle;
 
 use crate::test_node::TestNode;
 
-/// Longest wait for anything. Busy machines are slow.
+/// The longest time for which a test waits for a result. It is generous, because the machine may be
+/// busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The statistics poller of a driver. The test sets the time and the connected nodes.
@@ -57,7 +58,8 @@ pub(crate) fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
     }
 }
 
-/// Short delays keep the tests fast. No request times out because the machine is slow.
+/// The poller's settings for tests. Short retry delays keep the tests fast, and the time-out is
+/// long enough for a slow machine.
 pub(crate) fn config() -> PollingConfig {
     PollingConfig {
         timeout: TIMEOUT,

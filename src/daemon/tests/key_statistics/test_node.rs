@@ -18,7 +18,7 @@ use leasehold_sketch::statistics::KeySnapshot;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-/// Dropping it ends the server.
+/// The HTTP server of a node whose statistics the test provides. Dropping it ends the server.
 pub(crate) struct TestNode {
     pub address: SocketAddr,
     pub incarnation: Incarnation,

@@ -1,18 +1,28 @@
-//! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no
+//! The safety rules of a driver. The rest of the driver is policy: it decides which leases to
+//! grant, renew or move, and asks this module for each change. Whatever the policy asks for, no
 //! group gets two servers.
 //!
-//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write
-//! the store has committed, or when they are read from the store again.
+//! [`Ledger`] holds the *committed* leases, which are those that the driver knows to be in the
+//! store. Each step in the life of a lease, from the grant to the removal, takes the same path:
+//!
+//! 1. [`Ledger::draft`] returns a [`Draft`] of the next batch, which refuses unsafe changes.
+//! 2. [`Ledger::next_batch`] turns the allowed changes into a batch that can be sent to the store.
+//! 3. [`Ledger::on_write_reply`] makes that batch the committed one, once the store has it.
+//!
+//! Otherwise, the committed leases change only when they are read from the store again. [`lost`]
+//! adds the rules for a store that has lost writes, and [`waits`] those for timings that change.
 //!
 //! # Times
 //!
-//! * A `LocalTime` is on this driver's monotonic clock. It measures waits and gaps, and is never
-//!   stored or sent. Subtracting a later time gives zero.
+//! * A `LocalTime` is on this driver's monotonic clock. It measures waits, and for how long the
+//!   store has acknowledged no write. It is never stored or sent. Subtracting a later time gives
+//!   zero.
 //! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders
 //!   the events within a millisecond. Leases start and expire on that clock. Each process has its
 //!   own reading of it, and "on every clock" means in all these readings, which are assumed to
 //!   differ by at most the maximum skew.
-//! * The monotonic clock can drift against cluster time, so waits and gaps have a margin.
+//! * The monotonic clock can drift against cluster time, so each duration that is measured on it
+//!   has a margin.
 //!
 //! Both clocks are rounded down to a millisecond when they are read, and
 //! [`plus`](HybridTimestamp::plus) drops the logical part of a timestamp. That is harmless for a
@@ -45,40 +55,55 @@ use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases, WaitReason
 use crate::ledger::next_batch::NextBatch;
 use crate::ledger::succession::{Changes, Draft};
 
-/// An epoch of this driver, and what the driver has written in it.
+/// The epoch that this driver has begun, and what the driver knows of the last stored batch. Unlike
+/// the rest of the [`Ledger`], this is kept if the driver has to step down and read the leases
+/// again within the same epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnEpoch {
     pub epoch: Epoch,
-    /// Time of the newest committed batch, or of the takeover.
+    /// The timestamp of the newest committed batch. Until the first batch of the epoch, it is the
+    /// time of the takeover. Nodes get this timestamp with their leases, and ignore a batch that
+    /// is older than the one they have.
     pub batch_time: HybridTimestamp,
-    /// The last batch, according to the store's last reply to a write.
+    /// The newest batch in the store, according to the store's last reply to a write that has
+    /// succeeded or conflicted. The next write only succeeds if the store still has this batch.
+    /// `None` until such a reply has named a batch.
     pub last_stored: Option<LastBatch>,
 }
 
-/// The last batch in the store.
+/// Identifies a stored batch. The revision alone is not enough, because a restored store uses the
+/// same revisions again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LastBatch {
     pub revision: Revision,
     pub time: HybridTimestamp,
 }
 
-/// The committed leases of the active driver, and what decides about their successors.
+/// The leases that the active driver knows to be in the store, together with the facts that decide
+/// when one of them may be replaced.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     own: OwnEpoch,
-    /// Revision of the last batch; 0 if there is none.
+    /// The revision at which the committed batch was stored, or 0 if the store has no batch.
     revision: Revision,
+    /// The committed batch, and how it is stored as a snapshot and deltas.
     delta_log: DeltaLog,
-    /// The groups whose lease is unaccepted or denied.
+    /// The groups whose lease must not be prolonged, because it is not accepted yet or was denied.
+    /// With this set, a renewal can leave them out without reading all leases.
     unprolongable: GroupSet,
-    /// Each node's promise never to act again under an expiration up to this time.
+    /// The latest Done of each node. Done is a node's promise that it will never again serve under
+    /// a lease that expires at or before this time, so a successor need not wait for the maximum
+    /// skew.
     done_until: BTreeMap<NodeId, HybridTimestamp>,
     lost: LostLeases,
 }
 
 impl Ledger {
-    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load)
-    /// for `unknown_for` and for the returned time.
+    /// Creates the ledger of a driver that has just become active, from the leases that it has
+    /// read, and begins its first term. Also returns the present time.
+    ///
+    /// `unknown_for` is how long nodes that the driver has never heard of may still hold valid
+    /// leases.
     pub(crate) fn open(
         own: OwnEpoch,
         lost: LostLeases,
@@ -115,13 +140,17 @@ impl Ledger {
         &self.lost
     }
 
-    /// Whether a batch was committed in the current term.
+    /// Whether a batch was committed in the current term. A handover must wait until then, because
+    /// a node refuses as stale any new lease that arrives in the first batch of a term.
     pub(crate) fn has_batch_in_term(&self) -> bool {
         self.own.batch_time.packed() >= self.lost.term
     }
 
-    /// Takes leases that were read from the store, and begins a term. Any process may hold other
-    /// leases for `unknown_for`. Returns the present time.
+    /// Replaces the committed leases by those that were read from the store, and begins a term.
+    /// Returns the present time, which is not before any time in the store.
+    ///
+    /// `unknown_for` is how long nodes that the driver has never heard of may still hold valid
+    /// leases. It is zero if only the holders that the driver knows can have any.
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
@@ -132,8 +161,10 @@ impl Ledger {
         debug_assert_eq!(stored.epoch, self.own.epoch);
         self.revision = stored.revision;
         self.delta_log = stored.delta_log.clone();
-        // A write that was refused may have been stored after all. The nodes must get that batch
-        // with its own time.
+        // The store can have a later batch than the driver knows of, for example if the network has
+        // duplicated a write, and the store has refused one copy but stored the other. The nodes
+        // must get that batch with the time at which it was written, not with the time of the batch
+        // before it. The test `driver_adopts_the_batch_of_another_writer` reaches this.
         if let Some(time) = stored.batch_time {
             self.own.batch_time = self.own.batch_time.max(time);
         }
@@ -149,7 +180,8 @@ impl Ledger {
         time
     }
 
-    /// Begins a term, because the leases that were just loaded may not be all that the nodes hold.
+    /// Begins a term, because the nodes could hold leases that are missing from those that were
+    /// just read from the store.
     fn wait_for_lost_leases(
         &mut self,
         reason: WaitReason,
@@ -171,22 +203,27 @@ impl Ledger {
         self.lost.begin_term(reason, unknown_for, env);
     }
 
-    /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick.
-    /// That time is drawn last, because new leases must start after the start and the end of a
-    /// wait.
+    /// Starts or ends the wait for lost leases if that is due, and returns a new timestamp for this
+    /// tick.
+    ///
+    /// The timestamp is taken last, because the leases that are granted at this tick start at it. A
+    /// lease can only be published if it starts after the moment at which the wait began or ran
+    /// out.
     pub(crate) fn tick(&mut self, env: &mut Environment<'_>) -> HybridTimestamp {
         self.check_epoch(env);
         self.lost.end_wait_if_safe(env);
         env.clock.now(env.physical)
     }
 
-    /// Makes new leases wait if another driver may have been active. Call it before
-    /// [`draft`](Self::draft).
+    /// Makes new leases wait if the store has acknowledged no write for so long that another driver
+    /// may have been active meanwhile. Call it before [`draft`](Self::draft).
     pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
         self.lost.check_epoch(Duration::ZERO, env);
     }
 
-    /// Records a stored write. Returns whether it ends a gap.
+    /// Records that the store has acknowledged a write, which shows that this driver still had the
+    /// epoch. Returns whether the write ends an acknowledgement gap, that is, a time without
+    /// acknowledgements in which another driver may have taken over.
     pub(crate) fn confirm_epoch(
         &mut self,
         confirmation: EpochConfirmation,
@@ -198,19 +235,25 @@ impl Ledger {
         has_gap
     }
 
-    /// Records that the monotonic clock may have stood still for this time. That counts as a gap.
+    /// Records that the machine may have been frozen for `missed`, so that the monotonic clock has
+    /// not measured this time. It is added to the time for which the store has acknowledged no
+    /// write.
     pub(crate) fn add_unmeasured(&mut self, missed: Duration) {
         self.lost.unmeasured += missed;
     }
 
-    /// Forgets the unmeasured time. Call it when a write has confirmed the epoch that was first
-    /// sent after that time.
+    /// Forgets the time that [`add_unmeasured`](Self::add_unmeasured) has recorded for a possible
+    /// freeze. Call it when the store has acknowledged a write that was first sent after the
+    /// freeze.
     pub(crate) fn clear_unmeasured(&mut self) {
         self.lost.unmeasured = Duration::ZERO;
     }
 
-    /// Records the leases that a node reports. Returns whether it is the node's first confirmation,
-    /// which may end the wait.
+    /// Handles a node's report of the batch that it has applied. If that batch is later than any
+    /// that the store could have lost, the report confirms that the node will never apply a lost
+    /// batch. This can end the wait for lost leases.
+    ///
+    /// Returns true if the report is such a confirmation, and the driver was still waiting for it.
     pub(crate) fn on_report(&mut self, report: &NodeReport, env: &mut Environment<'_>) -> bool {
         let is_first = self.lost.record_report(report, env);
         if is_first {
@@ -219,7 +262,8 @@ impl Ledger {
         is_first
     }
 
-    /// Records a node's Done. Returns whether it is new.
+    /// Records a node's Done: its promise never to serve again under a lease that expires at or
+    /// before `until`. Returns whether the promise goes further than the node's previous one.
     pub(crate) fn record_done(&mut self, node: NodeId, until: HybridTimestamp) -> bool {
         let is_new = self.done_until.get(&node) < Some(&until);
         if is_new {
@@ -228,7 +272,9 @@ impl Ledger {
         is_new
     }
 
-    /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
+    /// Removes the nodes that hold no lease from `done_until`, so that the map does not grow with
+    /// each restart of a node. No promise is lost for good, because a node repeats its Done in each
+    /// report.
     pub(crate) fn forget_done(&mut self) {
         if !self.done_until.is_empty() {
             let kept = holders(self.delta_log.batch())
@@ -237,8 +283,8 @@ impl Ledger {
         }
     }
 
-    /// Starts to plan the batch of `time`. Its renewed leases expire one lease interval after
-    /// `last_tick`.
+    /// Starts to plan a batch with the timestamp `time`. The leases that it renews or publishes
+    /// expire one lease interval after `last_tick`.
     pub(crate) fn draft<'a>(
         &'a self,
         time: HybridTimestamp,
@@ -260,8 +306,9 @@ impl Ledger {
         }
     }
 
-    /// Returns the batch with the changes of a draft. From now on the ledger assumes that nodes may
-    /// get this batch.
+    /// Applies the changes of a draft to a copy of the committed batch, and returns the result for
+    /// the store. From this call on, the ledger assumes that nodes may get the new batch, because a
+    /// write can be stored even if its reply is lost.
     pub(crate) fn next_batch(
         &mut self,
         changes: &Changes,
@@ -301,7 +348,8 @@ impl Ledger {
         }
     }
 
-    /// Handles the final reply to a write. Returns whether the write is committed.
+    /// Handles the store's final reply to the write of a batch. Returns whether the write was
+    /// stored, in which case its batch has become the committed one.
     pub(crate) fn on_write_reply(
         &mut self,
         write: &BatchWrite,
@@ -322,6 +370,10 @@ impl Ledger {
                 self.delta_log = (**delta_log).clone();
             }
             StoreReply::Conflict(stored) => {
+                // The store has another batch or epoch than the write expected. If the driver
+                // continues from the stored batch, its next write must check that batch's timestamp
+                // as well as its revision, because a restore could give the same revision to yet
+                // another batch. See the scenario `revision-of-another-writer-reused`.
                 self.own.last_stored = stored.batch_time.map(|time| LastBatch {
                     revision: stored.revision,
                     time,
@@ -329,9 +381,11 @@ impl Ledger {
                 return false;
             }
             _ => {
-                // The network may have duplicated the write. But nodes get that batch only after a
-                // driver has loaded it, which begins a term. So it gives them no lease that they
-                // are not serving.
+                // The write was refused, so the driver gives it up. A copy that the network has
+                // duplicated may still be stored later. That is harmless: nodes get such a batch
+                // only after a driver has loaded it, which begins a term, and in a new term they
+                // keep only the leases that they are already serving. See the test
+                // `stop_request_is_kept_if_its_write_is_refused`.
                 self.lost.replaced_expiration = None;
                 return false;
             }
@@ -348,9 +402,13 @@ impl Ledger {
     }
 }
 
-/// The latest time that the clock of some driver has shown, according to the store.
+/// The latest time that the clock of some driver is known to have reached, judging by the timestamp
+/// that drivers keep in the store and by the starts of the stored leases. A driver that loads these
+/// leases moves its hybrid clock forward to this time, so that its timestamps are not earlier than
+/// those of previous drivers.
 pub(crate) fn latest_stored_time(stored: &StoreContents, max_skew: Duration) -> HybridTimestamp {
-    // The start of a lease that was handed over can be ahead of all drivers by the skew.
+    // In a handover, a lease can get a start that is up to the maximum skew ahead of the driver's
+    // clock. So a start only proves that a clock has shown the start minus the skew.
     let latest_start = stored.delta_log.batch().rows().iter().map(Row::start).max();
     let granted_at = latest_start.map(|start| HybridTimestamp::from_time(start.time() - max_skew));
     granted_at.max(stored.time).unwrap_or(HybridTimestamp::MIN)
@@ -403,8 +461,8 @@ mod tests {
         }
     }
 
-    /// Two accepted leases on the common expiration of 5 s. The second one is denied. The wait for
-    /// lost leases is over.
+    /// A ledger with two accepted leases that expire at 5 s, of which that of partition 1 is
+    /// denied. Its wait for lost leases is over.
     fn ledger() -> Ledger {
         let lease = |partition| Lease {
             prolongable: partition == 0,
@@ -478,7 +536,9 @@ mod tests {
         }
     }
 
-    /// A snapshot takes the most frequent expiration as the common one, even that of offers.
+    /// A snapshot stores the most frequent expiration as the common expiration of the batch. If
+    /// most leases are only offered, that is their deadline for accepting, which is two minutes
+    /// ahead. A renewal must not give such a late expiration to an accepted lease.
     #[test]
     fn renewal_does_not_give_an_accepted_lease_the_expiration_of_offers() {
         let offered = Lease {
@@ -496,11 +556,15 @@ mod tests {
         assert_eq!(renewed.expiration, at(8_000));
     }
 
-    /// A standby may have taken over and prolonged the lease before the driver sees a gap. If the
-    /// heartbeat was deleted, it need not even have waited for the takeover time.
+    /// The driver sends a write that replaces a lease, and only afterwards notices an
+    /// acknowledgement gap. During that gap, a standby could have taken over and prolonged the
+    /// lease. (If the active driver's heartbeat was deleted from the store, the standby need not
+    /// even have waited for the takeover time.) The write can't be taken back, so the driver must
+    /// begin a term, unless the lease was denied and its holder had sent Done for it.
     #[test]
     fn gap_begins_a_term_if_the_pending_write_replaces_a_lease_that_may_have_been_prolonged() {
-        // The lease of partition 1 is denied.
+        // The lease of partition 0 is not denied, and that of partition 1 is. Both expire at 5,000
+        // ms, so only in the last case is the holder done with a denied lease.
         for (partition, sent_at, done_until, begins_term) in [
             (0, 3_400, 0, true),
             (0, 4_200, 0, true),

@@ -1,4 +1,9 @@
-//! [`NextBatch`]: the part of a write that the ledger decides.
+//! The step between a finished draft and the write request for the store.
+//!
+//! A write has two parts. The ledger decides what matters for safety, which is the leases and the
+//! conditions of the write ([`NextBatch`]). `writer.rs` adds the rest, such as the format
+//! ([`WriteDetails`]). The fields of `NextBatch` are private to the ledger, so the writer can't
+//! change them while it puts the two parts together.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +16,9 @@ use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::records::request::{BatchWrite, Epoch, RecordKind, WriteCause};
 use leasehold_metastorage::store::Revision;
 
-/// A batch that the ledger has allowed, with the conditions of its commit. It can be sent to the
-/// store only after [`into_write`](Self::into_write). [`BatchWrite`] describes the fields.
+/// A batch that the ledger has allowed, with the conditions under which the store may commit it.
+/// [`into_write`](Self::into_write) turns it into a request for the store. The fields are those of
+/// [`BatchWrite`], which describes them.
 #[derive(Debug)]
 pub(crate) struct NextBatch {
     pub(super) epoch: Epoch,
@@ -38,7 +44,8 @@ pub(crate) struct WriteDetails {
 }
 
 impl NextBatch {
-    /// The stored leases that this batch continues.
+    /// The previous batch, as the snapshot and the deltas in which it is stored. If the new batch
+    /// is stored as a delta, that delta is relative to the previous batch.
     pub(crate) fn stored(&self) -> &DeltaLog {
         &self.delta_log
     }
@@ -47,12 +54,12 @@ impl NextBatch {
         &self.batch
     }
 
-    /// The groups whose lease changes in more than the common expiration, ascending.
+    /// The groups whose lease changes, in ascending order. A lease that is only renewed through the
+    /// batch's common expiration does not count as changed.
     pub(crate) fn changed(&self) -> &[GroupId] {
         &self.changed
     }
 
-    /// Returns the complete write.
     pub(crate) fn into_write(self, details: WriteDetails) -> BatchWrite {
         BatchWrite {
             epoch: self.epoch,

@@ -1,4 +1,6 @@
-//! [`Draft`]: the only code of a driver that creates, prolongs or ends a lease.
+//! [`Draft`] is the only code of a driver that grants, publishes, prolongs, denies, hands over or
+//! removes a lease. `renewal.rs` calls it while it plans the next batch, and each method refuses a
+//! change that would break one of these rules:
 //!
 //! 1. **An accepted lease keeps its holder, and never ends before its expiration.**
 //! 2. **The next lease starts after that expiration.** It is stored only when the expiration has
@@ -9,9 +11,10 @@
 //!    [lost](crate::ledger::lost), and no lease is replaced while a lost write may have prolonged
 //!    it.
 //!
-//! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a
-//! change that breaks a rule.
+//! An unaccepted lease gives no rights, so it can be replaced at any time.
 //!
+//! A [`Row`] is one lease as a batch keeps it in memory. Most rows have no expiration of their own,
+//! but share the *common expiration* of the batch, so that a renewal changes only a single value.
 //! All times in this file are timestamps of [cluster time](crate::ledger#times).
 
 use std::collections::BTreeMap;
@@ -30,13 +33,18 @@ use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::lost::LostLeases;
 
-/// The changes that a [`Draft`] has allowed.
+/// The changes that a [`Draft`] has allowed. Only the ledger can fill them in, so no change reaches
+/// the next batch without being checked.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// The new lease of each changed group. `None` removes the lease.
     pub(super) leases: GroupMap<Option<Lease>>,
+    /// The new expiration of the leases that have none of their own. `None` leaves it unchanged.
     pub(super) common_expiration: Option<HybridTimestamp>,
-    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    /// The Done messages on which the handovers of this batch rely. Each of these nodes has
+    /// promised never to serve again under a lease that expires at or before this time, so its
+    /// leases are replaced without the wait for the maximum skew. This map is stored with the
+    /// batch.
     pub(super) done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
@@ -46,7 +54,9 @@ impl Changes {
     }
 }
 
-/// The next batch while it is planned. Each `row` is one of the committed batch.
+/// The next batch while it is being planned. It collects changes to the committed batch, and
+/// refuses the unsafe ones. Each `row` that is passed to a method must be a lease of the committed
+/// batch.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub(super) batch: &'a LeaseBatch,
@@ -57,7 +67,7 @@ pub(crate) struct Draft<'a> {
     pub(super) rules: Rules,
     /// The time of this batch, from the driver's hybrid clock.
     pub(super) time: HybridTimestamp,
-    /// Expiration of the leases that are prolonged or published now.
+    /// The expiration that a lease gets if this batch prolongs, publishes or hands it over.
     pub(super) renewed: HybridTimestamp,
     pub(super) changes: Changes,
 }
@@ -67,7 +77,9 @@ impl Draft<'_> {
         self.changes
     }
 
-    /// Grants a group's next lease, not accepted yet. Returns its start and its expiration.
+    /// Grants a group's next lease to `holder`, who has yet to accept it. Returns the start of the
+    /// lease and its expiration, which is the deadline for accepting. Returns `None` if the group's
+    /// current lease can't be replaced yet.
     pub(crate) fn grant(
         &mut self,
         group: GroupId,
@@ -90,9 +102,15 @@ impl Draft<'_> {
         self.next_start(row)
     }
 
-    /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some
-    /// clock.
+    /// The start that a new lease would get if it replaced the one in `row` now. `None` if it is
+    /// too early for that: the old lease has not expired on every clock, or another driver could
+    /// have prolonged it in a write that the store has lost.
     pub(crate) fn next_start(&self, row: &Row) -> Option<HybridTimestamp> {
+        // The driver has recently had a short acknowledgement gap. Another driver could have
+        // prolonged this lease meanwhile, in a write that the store has lost, so the stored
+        // expiration can't be trusted yet. `RenewalPlanner` checks this too, but safety must not
+        // depend on the caller. The test
+        // `gap_counts_a_little_before_the_takeover_time_because_clocks_drift` reaches this.
         if self.lost.delayed_until(row, self.batch).is_some() {
             return None;
         }
@@ -103,14 +121,16 @@ impl Draft<'_> {
             .expiration(row)
             .passed_on_all_clocks(self.timings.max_skew);
         inject!(NoSkewWait, let start = self.expiration(row));
-        // `start` is the expiration plus the skew plus 1 ms. A millisecond before it, every clock
-        // has reached the expiration, so the holder has stopped serving. The driver's periodic
-        // check often runs just then, and may already store the next lease.
+        // `start` is the expiration plus the skew plus 1 ms. It is safe to store the next lease a
+        // millisecond before `start`, because every clock has then reached the expiration, and the
+        // holder has stopped serving. A tick often falls on exactly that millisecond, and the lease
+        // would otherwise have to wait for the next tick.
         (start <= self.time.plus(MILLISECOND)).then_some(self.time.max(start))
     }
 
-    /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can
-    /// be replaced or removed.
+    /// Whether any accepted lease has expired, or expires within the maximum skew. If not, no
+    /// accepted lease can be replaced or removed yet, and the caller need not ask about each of
+    /// them.
     pub(crate) fn has_replaceable_leases(&self) -> bool {
         inject!(EarlyRelease, return true);
         self.batch
@@ -120,8 +140,9 @@ impl Draft<'_> {
 
     /// Whether a granted lease can still be published, now or after the wait for lost leases.
     pub(crate) fn is_publishable(&self, row: &Row) -> bool {
-        // This driver ends an unaccepted lease when it denies it, but one from a dump of Ignite may
-        // still last.
+        // When this driver denies an unaccepted lease, it also makes that lease expire at once. But
+        // a denied offer that was imported from Ignite can still be unexpired, so the denial is
+        // checked separately.
         !row.is_accepted()
             && row.is_prolongable()
             && !self.has_lapsed(self.expiration(row))
@@ -141,9 +162,12 @@ impl Draft<'_> {
         true
     }
 
-    /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by
-    /// at most the maximum skew. That clock is not moved: other leases would then expire on it
-    /// before they are renewed.
+    /// The start that the successor's lease would get if the lease in `row` were handed over now.
+    /// `None` if that is not allowed yet.
+    ///
+    /// If the holder has sent Done for the lease, the start can be up to the maximum skew ahead of
+    /// the driver's clock. The driver does not move its clock forward to that start, because it
+    /// would then take other leases for expired before it has renewed them.
     pub(crate) fn handover_start(&self, row: &Row) -> Option<HybridTimestamp> {
         if self.lost.wait.is_some() || self.lost.delayed_until(row, self.batch).is_some() {
             return None;
@@ -151,8 +175,9 @@ impl Draft<'_> {
         self.next_start(row).or_else(|| self.start_after_done(row))
     }
 
-    /// Start of the next lease if the holder of `row` is done with it, and its expiration is at
-    /// most the skew ahead.
+    /// The start of the next lease in a handover that skips the wait for the maximum skew. `None`
+    /// unless the holder has promised never to serve under the lease in `row` again (its Done), and
+    /// the expiration is at most the maximum skew ahead of the driver's clock.
     fn start_after_done(&self, row: &Row) -> Option<HybridTimestamp> {
         inject!(
             EarlyRelease,
@@ -167,8 +192,8 @@ impl Draft<'_> {
             return None;
         }
         inject!(StartBeforeDone, return Some(self.time));
-        // Done replaces the wait for the skew, so the next timestamp after the expiration is late
-        // enough.
+        // The holder has stopped serving for good, so no margin for the skew is needed. The next
+        // lease only has to start after the expiration.
         Some(self.time.max(expiration.tick()))
     }
 
@@ -178,6 +203,10 @@ impl Draft<'_> {
         let Some(start) = self.handover_start(row) else {
             return false;
         };
+        // The old lease has not expired on every clock, so this handover is safe only because its
+        // holder has sent Done. Store the Done with the batch. Otherwise whoever examines the
+        // stored batches later would conclude that the two leases could have been served at the
+        // same time.
         if self.next_start(row).is_none() {
             let done = self.done_until.get_key_value(&self.batch.holder_id(row));
             self.changes.done_until.extend(done);
@@ -198,25 +227,36 @@ impl Draft<'_> {
         is_accepted && !is_denied && !has_expired
     }
 
-    /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed
-    /// leases stay as they are.
+    /// Renews leases in two ways. Moving the batch's common expiration renews all leases that share
+    /// it, except those of the `excepted` groups and those that are unaccepted or denied. In
+    /// addition, each lease in `rows` is renewed one by one, if it may be prolonged.
+    ///
+    /// A lease that this draft has already changed is left as it is.
     pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
         let batch = self.batch;
-        let old = self.batch.common_expiration();
-        let others = self
+        let old_common = self.batch.common_expiration();
+        let unprolongable = self
             .unprolongable
             .iter()
             .filter(|group| !excepted.contains(group));
-        let kept = excepted.iter().chain(others);
-        let kept: Vec<_> = kept.filter_map(|group| batch.get(group)).collect();
+        let left_out = excepted.iter().chain(unprolongable);
+        let left_out: Vec<_> = left_out.filter_map(|group| batch.get(group)).collect();
         let is_common_unused = batch.holders_on_common().next().is_none();
-        let common = if is_common_unused || kept.len() == batch.len() {
-            // No lease depends on the common expiration, which may be far in the future.
+        let common = if is_common_unused || left_out.len() == batch.len() {
+            // No lease is renewed through the common expiration, so it is safe to set it to an
+            // earlier time. That is needed if the old value was the deadline of offers, which can
+            // be minutes ahead: the leases in `rows` would otherwise be prolonged until that
+            // deadline.
             self.renewed
-        } else if self.has_lapsed(old) {
+        } else if self.has_lapsed(old_common) {
+            // The renewal comes too late. Moving the common expiration would bring expired leases
+            // back to life. See the test
+            // `denied_and_expired_leases_are_not_prolonged_even_on_request`.
             return;
         } else {
-            self.renewed.max(old)
+            // After the lease interval was lowered, the old common expiration can be later than
+            // `renewed`. It is kept then, because a lease must never be shortened.
+            self.renewed.max(old_common)
         };
         self.changes.common_expiration = Some(common);
         for row in rows {
@@ -226,16 +266,19 @@ impl Draft<'_> {
                 self.set(row.group(), Some(lease));
             }
         }
-        // A lease that is not prolonged gets the old common expiration as its own.
-        for row in kept {
+        // The excepted, unaccepted and denied leases must not be prolonged when the common
+        // expiration moves. So each one that would share the new common expiration is written
+        // again, with its present expiration as an explicit value.
+        for row in left_out {
             if row.own_expiration().is_none_or(|own| own == common) && !self.is_changed(row) {
                 self.set(row.group(), Some(batch.lease(row)));
             }
         }
     }
 
-    /// Stops the prolongation of a lease. An accepted lease keeps its expiration, an unaccepted one
-    /// ends at once. Returns false if the lease has expired, or this draft has changed it.
+    /// Denies a lease, so that it is not prolonged any more, and names `successor` as its
+    /// candidate. An accepted lease keeps its expiration, and an unaccepted one ends at once.
+    /// Returns false if the lease has expired, or if this draft has already changed it.
     pub(crate) fn deny(&mut self, row: &Row, successor: Option<NodeName>) -> bool {
         if self.has_lapsed(self.expiration(row)) || self.is_changed(row) {
             return false;
@@ -250,8 +293,9 @@ impl Draft<'_> {
         true
     }
 
-    /// Removes a lease. The group's next one can then start at the time of any later batch. Returns
-    /// false if the lease may still be valid on some clock.
+    /// Removes a lease without a successor. Returns false if the lease could still be valid on some
+    /// clock. Removing it then would be unsafe, because a group without a lease can be granted a
+    /// new one at once.
     pub(crate) fn remove(&mut self, row: &Row) -> bool {
         let has_ended = self.next_start(row) == Some(self.time);
         inject!(RemovedTooEarly, let has_ended = true);
@@ -265,15 +309,17 @@ impl Draft<'_> {
         row.expiration(self.batch.common_expiration())
     }
 
-    /// Whether it is too late to prolong a lease with this expiration. That is so from the
-    /// expiration on, except under the `rules` that simulate Apache Ignite.
+    /// Whether it is too late to prolong a lease with this expiration. Normally it is too late from
+    /// the expiration on. The rules of the model `ignite-3` still allow it for the maximum skew
+    /// after the expiration.
     fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
         self.rules
             .prolongable_until(expiration, self.timings.max_skew)
             <= self.time
     }
 
-    /// Whether the draft gives any accepted lease a later expiration. This can read all leases.
+    /// Whether the draft gives any accepted lease a later expiration. This is expensive, because it
+    /// may have to look at every lease.
     pub(crate) fn prolongs_any(&self) -> bool {
         let common = self
             .changes
@@ -287,19 +333,23 @@ impl Draft<'_> {
         })
     }
 
-    /// Whether the draft changes the lease of this row.
     pub(crate) fn is_changed(&self, row: &Row) -> bool {
         self.changes.leases.contains_key(&row.group())
     }
 
-    /// Records a change. `None` removes the lease.
+    /// Puts a group's new lease into the draft, or removes its lease if `new` is `None`. The caller
+    /// must have checked that the change is safe.
     fn set(&mut self, group: GroupId, new: Option<Lease>) {
         debug_assert!(self.keeps_rules(group, new.as_ref()));
         self.changes.leases.insert(group, new);
     }
 
-    /// Whether a change keeps the rules at the top of this file. Debug builds assert it. It checks
-    /// the order of the leases, but not the waits for the skew, for Done and after a gap.
+    /// Whether a change keeps the safety rules, as a second check that debug builds assert. An
+    /// accepted lease must keep its holder and must not get shorter, its successor must start after
+    /// its expiration, and nothing may be published during the wait for lost leases.
+    ///
+    /// It does not check that the driver has waited for the maximum skew, for the holder's Done, or
+    /// after an acknowledgement gap.
     fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
         inject!(AnyBug, return true);
         let old = self.batch.get(group).filter(|row| row.is_accepted());

@@ -1,11 +1,15 @@
-//! Load balancing: leases move from nodes with much load to nodes with less.
+//! Load balancing: chooses leases to move from busy nodes to nodes with less load. It runs only
+//! with the setting `balance = load`.
 //!
 //! ```text
 //! LoadReport ─► Balancer ─ plan, once a window ─► some moves each tick ─► handover
 //! ```
 //!
-//! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two
-//! holders.
+//! For each **window** of 10 s, every node reports the **cost** of the requests that it has served
+//! for each group. The **load** of a node is the sum of the costs of its leases.
+//!
+//! The balancer only chooses the leases, and a [handover](super::handover) moves them. So a bad
+//! decision costs time, but never gives a group two holders.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,10 +26,12 @@ use crate::leases::LeaseTable;
 use crate::moves::shares::Move;
 use crate::roster::{Roster, candidates, is_candidate};
 
-/// Time for the other nodes' reports after the first report of a window.
+/// All nodes report their load for the same windows of 10 s. When the first report for a window has
+/// arrived, the balancer waits at most this long for those of the other nodes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reports that are this many windows old are dropped.
+/// A load report is dropped when it is this many windows (of 10 s) older than the newest one. Its
+/// node then neither loses nor gets leases for balance.
 const MAX_REPORT_AGE: u64 = 3;
 
 /// Decides which leases move to other nodes because of their load.
@@ -35,15 +41,17 @@ pub(crate) struct Balancer {
     /// The latest report of each node.
     reports: BTreeMap<NodeName, LoadReport>,
     costs: GroupCosts,
-    /// Arrival of the newest window's first report; `None` once moves are planned.
+    /// Nodes report their load for windows of 10 s. This is when the first report for the newest
+    /// window arrived, or `None` once the moves for that window are planned.
     first_report_at: Option<LocalTime>,
-    /// Whether a node's load was above `begin_percent` and is still above `end_percent`.
+    /// Whether the load was uneven when moves were last planned. Balancing begins when a node's
+    /// load is `begin_percent` above the average, and continues until no node is more than the
+    /// lower `end_percent` above it.
     is_balancing: bool,
     /// The planned moves that have not begun.
     moves: VecDeque<PlannedMove>,
 }
 
-/// A planned move of a lease.
 #[derive(Debug)]
 struct PlannedMove {
     group: GroupId,
@@ -51,13 +59,15 @@ struct PlannedMove {
     to: NodeName,
 }
 
-/// The load of a node after the planned moves.
+/// The load and the leases that a node would have after the moves that are planned so far.
 #[derive(Debug, Default)]
 struct PlannedNode {
     load: u64,
-    /// Cost and group of the leases that may move, ascending.
+    /// The leases that are allowed to move away from the node, each as its cost (the load that it
+    /// causes) and its group. They are sorted by ascending cost before moves are chosen.
     leases: Vec<(u64, GroupId)>,
-    /// Whether no lease of this node can move to a better place.
+    /// Whether the planning has given up on this node, because it has no lease whose move would
+    /// improve the balance.
     is_stuck: bool,
 }
 
@@ -69,7 +79,7 @@ impl Balancer {
         }
     }
 
-    /// Records a node's report.
+    /// Keeps a node's load report, unless a newer one of that node has already arrived.
     pub(crate) fn record(&mut self, now: LocalTime, report: LoadReport) {
         if self.config.by != BalancePolicy::Load {
             return;
@@ -94,7 +104,9 @@ impl Balancer {
         self.reports.values().map(|report| report.window).max()
     }
 
-    /// Returns the moves that begin at this tick.
+    /// Returns the moves that begin at this tick, at most `config.max_moves`. Nodes report their
+    /// load every 10 s. When a new round of reports is in, this first plans the moves for all ticks
+    /// until the next round.
     pub(crate) fn next_moves(
         &mut self,
         now: LocalTime,
@@ -124,7 +136,8 @@ impl Balancer {
         moves
     }
 
-    /// Whether all nodes have reported the newest window, or the time for it is over.
+    /// Whether all nodes that are up have sent their load report for the newest window of 10 s, or
+    /// the missing ones have had [`REPORT_TIMEOUT`] to do so.
     fn is_ready_to_plan(
         &self,
         first_report_at: LocalTime,
@@ -148,7 +161,8 @@ impl Balancer {
         self.costs.update(newest, &reports, batch);
     }
 
-    /// Plans at most `max_moves` moves. Returns `None` if the load is balanced.
+    /// Plans at most `max_moves` moves, each from the node that has the most load at that point.
+    /// Returns `None` if the load is even enough, or too low to judge.
     fn plan_moves(
         &self,
         time: HybridTimestamp,
@@ -159,7 +173,8 @@ impl Balancer {
         let config = &self.config;
         let mut nodes = self.node_loads(time, leases, roster);
         let total: u128 = nodes.values().map(|node| u128::from(node.load)).sum();
-        // The nodes that can take leases have to share the whole load.
+        // The average is taken over the nodes that can take leases, because they must also carry
+        // the load of the others, such as a draining node.
         let takers = nodes.keys().filter(|name| roster.can_take_leases(name));
         let count = takers.count() as u128;
         if count < 2 || total < count * u128::from(config.min_load) * u128::from(COST_SCALE) {
@@ -213,7 +228,8 @@ impl Balancer {
         Some(moves)
     }
 
-    /// Returns the load of each node that is up and has reported recently.
+    /// Returns the load and the movable leases of each node that is up and has recently sent a load
+    /// report.
     fn node_loads(
         &self,
         time: HybridTimestamp,
@@ -248,11 +264,12 @@ impl Balancer {
     }
 }
 
-/// Chooses the lease that leaves a node, by its index, and the lease's next holder.
+/// Chooses a lease to move away from the node `from`. Returns its index in `node.leases`, and its
+/// next holder. The *cost* of a lease is the load that moves with it.
 ///
-/// The best lease is the most expensive one after whose move the next holder does not have more
-/// load than this node. If there is none, it is the one that leaves the next holder with the least
-/// load, provided that this is a considerable gain.
+/// The first choice is the most costly lease after whose move the next holder has no more load than
+/// `from`. If there is none, it is the lease after whose move the next holder has the least load.
+/// That load must be below the present load of `from` by at least a quarter of the lease's cost.
 fn best_move(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
@@ -269,7 +286,8 @@ fn best_move(
         if next_load <= load_left {
             return Some((index, to.clone()));
         }
-        // A very expensive lease would only overload the next node.
+        // Moving a lease that has most of the load would only make another node the busiest one.
+        // See the test `lease_with_most_of_the_load_stays_and_other_leases_move`.
         let gain = node.load.saturating_sub(next_load);
         if gain >= cost / 4 && best.is_none_or(|(min_load, _, _)| next_load < min_load) {
             best = Some((next_load, index, to));
@@ -278,8 +296,9 @@ fn best_move(
     best.map(|(_, index, to)| (index, to.clone()))
 }
 
-/// Returns the other candidate of a group with the least load, with that load. Nodes that can't
-/// take leases or were absent recently are left out.
+/// Among the nodes with a replica of `group`, other than `from`, returns the one with the least
+/// load, together with that load. Nodes that can't take leases or have recently been down are left
+/// out.
 fn least_loaded<'a>(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
@@ -293,7 +312,8 @@ fn least_loaded<'a>(
     loads.min()
 }
 
-/// Returns a planned move if it is still possible.
+/// Returns the move if it is still possible. It was planned up to 10 s ago, so the lease or the
+/// nodes may have changed since.
 fn check_move(planned: PlannedMove, leases: &LeaseTable, roster: &Roster) -> Option<Move> {
     let row = leases.batch().get(planned.group)?;
     let (_, holder) = leases.batch().dictionary().node(row.holder());
@@ -307,28 +327,33 @@ fn check_move(planned: PlannedMove, leases: &LeaseTable, roster: &Roster) -> Opt
     is_possible.then(|| (row.id(), Incarnation { name, id }))
 }
 
-/// Estimated cost of each group per window, in units of 1 / [`COST_SCALE`].
+/// The estimated cost of each group, which is the load that its requests cause in a window of 10 s.
+/// The values are multiplied by [`COST_SCALE`].
 ///
-/// A group with few requests has a random number of them in each window, so its estimate is an
-/// average of several windows. For a group with many requests the last window counts alone, because
-/// the group may have become hot just now.
+/// The cost of a group with few requests varies randomly, so its estimate is an average of several
+/// windows. For a group with many requests only the last window counts, because the group may have
+/// become busy just now.
 #[derive(Debug, Default)]
 struct GroupCosts(GroupMap<u64>);
 
-/// Factor between reported costs and estimates. It keeps averages of small costs from becoming 0.
+/// The load that nodes report for each group is multiplied by this factor, so that the moving
+/// average of a small load is not rounded down to 0.
 const COST_SCALE: u64 = 1_024;
 
-/// Weight of the previous estimate in the average; the last window has the weight 1.
+/// In the moving average of the load that a group causes, the previous estimate counts this many
+/// times as much as the newest report.
 const HISTORY_WEIGHT: u64 = 3;
 
-/// Groups with at most this part of an average node's load are averaged, in thousandths.
+/// The load that a group causes is smoothed by a moving average only if it is at most this many
+/// thousandths of the load of an average node. For a busier group, only the newest report counts.
 const MAX_AVERAGED_PERMILLE: u64 = 5;
 
 impl GroupCosts {
-    /// Updates the estimates from the reports of a window. Leases without a report keep theirs.
+    /// Updates the estimated cost of each group from the nodes' load reports for one window of 10
+    /// s. If a group's holder has sent no report, the group keeps its old estimate.
     fn update(&mut self, window: u64, reports: &[&LoadReport], batch: &LeaseBatch) {
         let mut new_costs: GroupMap<u64> = GroupMap::new();
-        // Two nodes report the cost of a group that has moved.
+        // If a lease has moved during the window, both of its holders report a part of the cost.
         for (group, cost) in reports.iter().flat_map(|report| report.costs.iter()) {
             let sum = new_costs.get_or_default(*group);
             *sum = sum.saturating_add(cost.saturating_mul(COST_SCALE));
@@ -352,10 +377,16 @@ impl GroupCosts {
             let is_known = new.is_some() || has_reported;
             let new = new.copied().unwrap_or(0);
             let old = old_costs.get(&row.group()).copied().unwrap_or(0);
+            // If the holder's report is missing, the group's cost is unknown rather than zero, so
+            // the old estimate stays. The test
+            // `node_without_a_load_report_neither_loses_nor_gets_leases` reaches this.
             let cost = if !is_known {
                 old
             } else if row.start().time() > start {
-                // The group had no leaseholder for a part of the window.
+                // The lease started during or after the reported window of 10 s. So the group may
+                // have been unserved for a part of that window, and the reported cost may be too
+                // low. The test `lease_with_most_of_the_load_stays_and_other_leases_move` reaches
+                // this.
                 old.max(new)
             } else if old.max(new) > max_averaged {
                 new

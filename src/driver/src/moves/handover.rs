@@ -1,4 +1,4 @@
-//! [`Handovers`]: leases whose successor is chosen and prepared before they end.
+//! Chooses and prepares the successor of a lease before that lease ends.
 //!
 //! ```text
 //! holder      serves until the expiration ────────────────► Done
@@ -6,25 +6,25 @@
 //! successor   catches up ─► Ready                                  └─► serves
 //! ```
 //!
-//! **A lease never ends before its expiration.** A watcher that lags still names the holder as the
-//! primary of any earlier time, and the holder can't take those answers back. Waiting costs
-//! nothing, because the holder serves meanwhile.
+//! **A lease never ends before its expiration.** Other programs rely on the stored expiration, and
+//! might learn of an earlier end too late. In a planned move the wait costs nothing, because the
+//! holder serves meanwhile. What a handover shortens is the interruption after the expiration:
 //!
-//! What a handover saves is the time after the expiration:
+//! * **Ready** replaces the offer and its answer, so the next lease is stored as accepted. It can't
+//!   be stored as an offer in advance, because a batch has only one lease for each group.
+//! * **Done** replaces the wait for the maximum skew. With it, the holder promises never again to
+//!   use a lease that expires by a certain time. The expiration of a lease only grows, so if the
+//!   promise covers the stored expiration, it also covers each older batch that may still reach the
+//!   holder. The next lease starts after that expiration, whatever the driver's clock shows.
 //!
-//! * **Ready** replaces the negotiation: the next lease is stored as accepted. The successor is
-//!   never stored earlier, because a group has one row.
-//! * **Done** replaces the wait for the maximum skew. The holder promises that it will never again
-//!   act under an expiration up to some time. Expirations only grow, so if the *stored* one is
-//!   covered, each revision that the holder may still apply has expired for it. The next lease
-//!   starts after that expiration, whatever the driver's clock shows.
+//! The driver keeps both messages only in memory. Without Done it waits for the skew, and without
+//! Ready it offers the next lease as usual.
 //!
-//! Both are only in memory. Without Done the driver waits for the skew, and without Ready it offers
-//! the next lease.
-//!
-//! A lease that ends in any case is prepared at the next tick: it is denied, or its holder is down,
-//! is leaving, or has no replica. A lease that the driver wants to **move** is denied only after
-//! Ready, because a denial is final.
+//! There are two kinds of handover. An **ending** lease will expire in any case, because it is
+//! denied, or its holder is down, is stopping or has no replica. Its successor is chosen at the
+//! next tick. So a failover after a crash is a handover too, only without Done. A **move** takes a
+//! lease from a holder that could have kept it, for a drain or for balance. Such a lease is denied
+//! only after Ready, because a denial can't be taken back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,58 +44,70 @@ use crate::offers::negotiation::{Preference, Proposal, Shares, TableShares, choo
 use crate::roster::{Roster, is_candidate};
 use crate::store_link::ResendTimer;
 
-/// Maximum number of successors that are chosen in one step of the driver.
+/// The maximum number of successors that are chosen in one step of the driver, so that the failure
+/// of a node with very many leases does not block the driver for long.
 pub(super) const MAX_CHOICES_PER_STEP: usize = 50_000;
 
-/// The handovers that have begun.
+/// The leases for which the driver has chosen a successor, and whether each successor is ready.
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
     by_group: GroupMap<Handover>,
-    /// When the unanswered Prepares are sent again. `None` if some were not sent yet.
+    /// The timer for repeating the unanswered Prepare messages. `None` if a new handover has
+    /// begun, whose Prepare is due at once.
     timer: Option<ResendTimer>,
-    /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
+    /// Whether any handover was begun by [`begin_move`](Self::begin_move), for a drain or for
+    /// balance. It stays set after the last such handover until
+    /// [`remove_obsolete`](Self::remove_obsolete) runs.
     has_moves: bool,
-    /// Whether the last call of [`choose_successors`](Self::choose_successors) has left some
-    /// leases for the next.
+    /// Whether the last call of [`choose_successors`](Self::choose_successors) stopped at
+    /// [`MAX_CHOICES_PER_STEP`], so that more leases may still need a successor.
     has_choices_left: bool,
-    /// The state at the last check.
+    /// The state of the cluster at the last call of [`remove_obsolete`](Self::remove_obsolete).
     checked: Option<CheckedState>,
 }
 
-/// The state for which all handovers were checked.
+/// A summary of the leases and the nodes, by which [`Handovers::remove_obsolete`] sees that neither
+/// has changed since its last call, and that it can skip checking each handover.
 #[derive(PartialEq, Debug)]
 struct CheckedState {
-    /// The value of [`LeaseTable::rechecks`].
+    /// The value of [`LeaseTable::rechecks`], which grows with each change of the leases or the
+    /// replicas.
     rechecks: u64,
-    /// The nodes that could take leases.
+    /// The nodes that were able to serve a new lease.
     nodes: Vec<NodeId>,
 }
 
 /// The handover of one lease.
 #[derive(Debug)]
 pub(crate) struct Handover {
-    /// Start of the present lease.
+    /// The start of the lease that is being handed over, which tells it from later leases of its
+    /// group.
     start: HybridTimestamp,
     pub successor: Incarnation,
+    /// Whether the successor has answered Prepare with Ready.
     is_ready: bool,
-    /// For a move: the successor must be ready by this time.
+    /// If the lease moves for a drain or for balance, the time by which the successor must be
+    /// ready. `None` if the lease ends in any case.
     ready_by: Option<LocalTime>,
-    /// Whether the next batch denies the lease.
+    /// Whether the lease is to be denied, so that it expires and the successor can take over.
     is_denial_due: bool,
 }
 
 impl Handovers {
-    /// Whether a lease is moving that its holder could have kept.
+    /// Whether any lease is being handed over for a drain or for balance, as opposed to one that
+    /// has to end anyway.
     pub(crate) fn has_moves(&self) -> bool {
         self.has_moves
     }
 
-    /// Whether all successors that were chosen are ready, and more are to be chosen.
+    /// Whether it is time to choose more successors: the last round stopped at
+    /// [`MAX_CHOICES_PER_STEP`], and all successors chosen so far are ready.
     pub(crate) fn are_more_choices_due(&self) -> bool {
         self.has_choices_left && self.by_group.values().all(|handover| handover.is_ready)
     }
 
-    /// Begins to move a lease.
+    /// Begins the handover of a lease for a drain or for balance. The lease is renewed as usual
+    /// until the successor answers Ready, for which it has time until `ready_by`.
     pub(crate) fn begin_move(
         &mut self,
         lease: LeaseId,
@@ -118,8 +130,8 @@ impl Handovers {
         self.timer = None;
     }
 
-    /// Forgets the handovers that are over, and those that can't succeed. Returns the nodes that
-    /// did not get ready for a move.
+    /// Forgets the handovers that are over, and those that can't succeed. Returns the successors
+    /// that have missed their deadline for getting ready.
     pub(crate) fn remove_obsolete(
         &mut self,
         now: LocalTime,
@@ -138,7 +150,9 @@ impl Handovers {
             rechecks: leases.rechecks,
             nodes: ids.collect(),
         });
-        // Only a move depends on the time.
+        // If neither the leases nor the nodes have changed, a handover can only become obsolete
+        // because its successor is not ready by `ready_by`. Only handovers for a drain or for
+        // balance have such a deadline.
         if last == self.checked && !self.has_moves {
             return late;
         }
@@ -149,16 +163,26 @@ impl Handovers {
             };
             let holder = || leases.batch().dictionary().node(row.holder()).1;
             match handover.ready_by {
+                // The successor has failed or lost its replica since it was chosen. Dropping the
+                // handover lets the driver choose another one before the lease expires. See the
+                // test `a_successor_whose_clock_becomes_slow_is_replaced`.
                 _ if !can_succeed(&handover.successor, *group, roster) => false,
                 _ if leases.ending.contains(group) => true,
+                // The handover began because the lease had to end. But the lease is being renewed
+                // again, for example because its holder has come back in time. The scenario
+                // `replica-returns-before-expiration` reaches this.
                 None => false,
                 Some(ready_by) if handover.is_ready || now < ready_by => true,
-                // A drain must end, also if the other nodes are of a release without Ready.
+                // The successor is late, perhaps because it runs an older release that never sends
+                // Ready. A drain must still finish, so the lease is denied anyway, and the next one
+                // is offered as usual. The scenario `late-request-meets-offer` reaches this.
                 Some(_) if roster.draining.contains(holder()) => {
                     handover.is_denial_due = true;
                     true
                 }
                 Some(_) => {
+                    // The successor did not get ready in time. The move was only for balance, so
+                    // the holder keeps its lease. See the scenario `failed-moves`.
                     late.insert(handover.successor.name.clone());
                     false
                 }
@@ -172,14 +196,15 @@ impl Handovers {
         late
     }
 
-    /// Forgets the handovers to the nodes that match, so that other successors are chosen.
+    /// Forgets the handovers whose successor `matches`, so that other successors are chosen. The
+    /// driver does that for a node that begins to drain.
     pub(crate) fn remove_successors(&mut self, matches: impl Fn(&NodeName) -> bool) {
         self.by_group
             .retain(|_, handover| !matches(&handover.successor.name));
     }
 
-    /// Chooses a successor for each lease that ends and has none, up to [`MAX_CHOICES_PER_STEP`].
-    /// Call [`remove_obsolete`](Self::remove_obsolete) first.
+    /// Chooses a successor for each lease that is left to expire and has no successor yet, up to
+    /// [`MAX_CHOICES_PER_STEP`] of them. Call [`remove_obsolete`](Self::remove_obsolete) first.
     pub(crate) fn choose_successors(
         &mut self,
         leases: &LeaseTable,
@@ -188,7 +213,9 @@ impl Handovers {
         rules: Rules,
     ) {
         self.has_choices_left = false;
-        // Without moves, each handover is that of a lease that ends.
+        // If no lease is moving for a drain or for balance, each handover belongs to a lease in
+        // `leases.ending`. If there are as many handovers as such leases, all of them have a
+        // successor already.
         if !self.has_moves && self.by_group.len() == leases.ending.len() {
             return;
         }
@@ -234,8 +261,9 @@ impl Handovers {
         }
     }
 
-    /// Sends each successor one list of the leases that it is not ready for: at once, and then with
-    /// growing pauses.
+    /// Sends each successor one Prepare that lists the leases for which it is not ready yet. That
+    /// happens at once after a handover has begun, and is repeated at least at every second tick
+    /// until the successor answers.
     pub(crate) fn send_prepares(
         &mut self,
         now: LocalTime,
@@ -271,7 +299,8 @@ impl Handovers {
         }
     }
 
-    /// Records a successor's answer. Returns whether it is new.
+    /// Records the Ready message of a successor. Returns whether it has made any handover ready,
+    /// which a late or repeated message does not.
     pub(crate) fn record_ready(&mut self, ready: &Ready) -> bool {
         let mut is_new = false;
         for lease in ready.leases.iter() {
@@ -287,13 +316,15 @@ impl Handovers {
         is_new
     }
 
-    /// The node that is ready for the lease after this one, and can still take it.
+    /// The successor of the stored lease `row`, if it has answered Ready and is still able to take
+    /// the next lease.
     pub(crate) fn ready_successor(&self, row: &Row, roster: &Roster) -> Option<&Incarnation> {
         let successor = &self.of(row).filter(|handover| handover.is_ready)?.successor;
         can_succeed(successor, row.group(), roster).then_some(successor)
     }
 
-    /// The moving leases that are to be denied, each with its successor.
+    /// The leases that are moving for a drain or for balance and are due to be denied, each with
+    /// its successor.
     pub(crate) fn due_denials(&self) -> impl Iterator<Item = (LeaseId, &Incarnation)> {
         let all = self.has_moves.then(|| self.by_group.iter()).into_iter();
         let due = all.flatten().filter(|(_, handover)| handover.is_denial_due);
@@ -303,14 +334,17 @@ impl Handovers {
         })
     }
 
-    /// The handover of a lease.
+    /// The handover of this stored lease. One that is left over from an earlier lease of the group
+    /// does not count.
     pub(crate) fn of(&self, row: &Row) -> Option<&Handover> {
         self.by_group
             .get(&row.group())
             .filter(|handover| handover.start == row.start())
     }
 
-    /// The node in whose share a lease counts.
+    /// The node for which a lease counts when the leases of each node are counted: its successor if
+    /// it has one, and otherwise its holder. A lease that must end and has no successor counts for
+    /// no node.
     pub(crate) fn counted_for(
         &self,
         row: &Row,
@@ -320,12 +354,14 @@ impl Handovers {
         match self.of(row) {
             Some(handover) => Some(handover.successor.id),
             None if leases.ending.contains(&row.group()) => None,
-            None => (!leases.dirty.contains(&row.group()) || !leases.must_end(row, roster))
-                .then(|| leases.holder(row)),
+            None if leases.dirty.contains(&row.group()) && leases.must_end(row, roster) => None,
+            None => Some(leases.holder(row)),
         }
     }
 
-    /// Counts the leases of all nodes.
+    /// Counts how many leases each node will have when the current handovers are complete. To avoid
+    /// reading all leases, it takes the batch's count for each node, and corrects it for the leases
+    /// that are dirty or being handed over.
     pub(crate) fn count_shares(&self, leases: &LeaseTable, roster: &Roster) -> Shares {
         let batch = leases.batch();
         let is_preferred = |node: &Incarnation| {
@@ -359,7 +395,8 @@ impl Handovers {
         shares
     }
 
-    /// Counts the leases of one table.
+    /// Counts how many of these leases each node will have when the current handovers are complete.
+    /// Callers pass the leases of one table.
     pub(crate) fn count_table<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,
@@ -373,8 +410,9 @@ impl Handovers {
         shares
     }
 
-    /// Sets [`Shares::table`] to that of a group. With ascending groups, each table is counted
-    /// once.
+    /// Makes [`Shares::table`] say how many leases each node has of the table to which `group`
+    /// belongs. Only one table is remembered, so callers go through the groups in ascending order
+    /// to count each table only once.
     pub(crate) fn select_table(
         &self,
         shares: &mut Shares,
@@ -402,8 +440,8 @@ impl Handovers {
     }
 }
 
-/// Whether a node can get the next lease of a group. If it has just failed, the group would lose
-/// another lease interval.
+/// Whether a chosen successor can still take the next lease of a group. If a node that has just
+/// failed got the lease, the group would be unserved for another lease interval.
 fn can_succeed(node: &Incarnation, group: GroupId, roster: &Roster) -> bool {
     let is_candidate = |assignment| is_candidate(&node.name, assignment, &roster.topology);
     inject!(SuccessorNotChecked, return true);

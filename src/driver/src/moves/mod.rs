@@ -1,5 +1,13 @@
-//! `Moves`: the leases that are to get another holder. These are only proposals, so a mistake here
-//! costs time, not safety.
+//! Moves leases from one node to another, and prepares the successors of leases that end.
+//!
+//! A **move** takes a lease from a holder that could have kept it. [`shares`] chooses such leases
+//! for a drain, or so that all nodes have equally many, and [`balance`] chooses them by load.
+//! [`handover`] then prepares a successor for each. It does the same for the leases that end
+//! anyway, such as those of a crashed node. [`Moves::tick`] runs these three parts before the
+//! driver plans its next batch.
+//!
+//! Nothing here changes a lease. `renewal.rs` reads the results, and the safety rules check each
+//! change, so a mistake here costs time but not safety.
 
 pub(crate) mod balance;
 mod handover;
@@ -21,41 +29,51 @@ use crate::moves::shares::{Move, ShareBalancer, WaveInput};
 use crate::roster::Roster;
 use crate::step::Step;
 
-/// Time after which it is reported that a slow store prevents balancing.
+/// If a slow store has kept leases from moving for balance for this long, the driver reports
+/// [`DriverEvent::BalancingPaused`].
 const REPORT_AFTER: Duration = Duration::from_secs(60);
 
-/// At one tick, the search for even shares reads this many leases for each move that a wave may
-/// have.
-const ROWS_PER_MOVE: usize = 8;
+/// Limits the work of a tick. The search for leases to move for balance reads at most about this
+/// many times as many leases as fit into a wave, and then pauses until the next tick.
+const LEASES_READ_PER_MOVE: usize = 8;
 
-/// The moves of an active driver.
+/// All that the active driver knows about leases that are to get another holder.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
     pub handovers: Handovers,
-    /// Requests to stop prolongation, for the next batch.
+    /// The requests to stop renewing a lease, from its holder or from an operator. The next batch
+    /// denies these leases.
     pub stops: GroupMap<StopProlongation>,
     pub by_load: Balancer,
     pub by_share: ShareBalancer,
-    /// No lease moves for balance before this time, because the store was slow.
-    balances_from: LocalTime,
-    /// When that is reported, if it lasts.
+    /// No lease moves for balance before this time, because the store was recently slow. Drains
+    /// continue.
+    balancing_paused_until: LocalTime,
+    /// When to report that balancing is paused, if the store is still slow by then.
     report_at: Option<LocalTime>,
 }
 
 impl Moves {
-    /// Records a call that has lasted until now. A handover interrupts its group for the time of
-    /// one or two calls.
+    /// Notes how long a request to the store has taken, from `sent_at` until now. If that is too
+    /// long, balancing pauses for a lease interval.
     pub(crate) fn record_store_call(&mut self, sent_at: LocalTime, step: &Step<'_>) {
+        // A handover leaves its group unserved for one or two calls of the store. With a slow
+        // store, a better balance is not worth that. See the test
+        // `while_the_store_is_slow_only_a_drain_moves_leases`.
         if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency {
-            if step.now >= self.balances_from {
+            if step.now >= self.balancing_paused_until {
                 self.report_at = Some(step.now + REPORT_AFTER);
             }
-            self.balances_from = step.now + step.timings.lease_interval;
+            self.balancing_paused_until = step.now + step.timings.lease_interval;
         }
     }
 
-    /// Prepares the successors of the leases that end, and of those that begin to move. No move
-    /// begins while handovers `would_be_slow`.
+    /// Chooses a successor for each lease that is left to expire, begins new moves for drains and
+    /// for balance, and sends Prepare to the successors.
+    ///
+    /// No move begins if `would_be_slow` is set, which means that a handover would take long: the
+    /// store is slow or failing, or the driver can't publish leases yet because the store may have
+    /// lost some.
     pub(crate) fn tick(
         &mut self,
         time: HybridTimestamp,
@@ -67,12 +85,12 @@ impl Moves {
         let (now, timings, rules) = (step.now, step.timings, step.rules);
         self.remove_obsolete(now, leases, roster);
         if self.report_at.take_if(|at| now >= *at).is_some()
-            && now < self.balances_from
+            && now < self.balancing_paused_until
             && step.balance.by != BalancePolicy::Off
         {
             step.emit(DriverEvent::BalancingPaused);
         }
-        let mut moves = if now >= self.balances_from && !would_be_slow {
+        let mut moves = if now >= self.balancing_paused_until && !would_be_slow {
             self.by_load
                 .next_moves(now, time, timings.tick, leases, roster)
         } else {
@@ -83,6 +101,8 @@ impl Moves {
                 .choose_successors(leases, roster, step.has_even_shares, rules);
             let is_busy =
                 leases.ending.len() > MAX_CHOICES_PER_STEP || roster.has_outdated_replicas;
+            // The next wave waits until the last one is over, and until more urgent work is done: a
+            // large failover, a change of the replicas, or groups without a lease.
             if !would_be_slow
                 && !is_busy
                 && !self.handovers.has_moves()
@@ -96,11 +116,13 @@ impl Moves {
         }
         for (lease, successor) in moves {
             if rules.hands_over_leases {
-                // A successor may need as long to catch up as the driver waits for a sign of a
-                // node.
+                // The successor gets as much time to catch up as a silent node gets before it
+                // counts as unreachable.
                 let ready_by = now + timings.unreachable_after();
                 self.handovers.begin_move(lease, successor, ready_by);
             } else if let Some(row) = leases.batch().get(lease.group) {
+                // The model `ignite-3` has no handover. The lease is denied at once, as if its
+                // holder had asked for that and had named the successor.
                 self.stops
                     .get_or_insert_with(lease.group, || StopProlongation {
                         group: lease.group,
@@ -114,8 +136,10 @@ impl Moves {
             .send_prepares(now, time, &timings, step.outputs);
     }
 
-    /// Prepares more successors, if too many leases were ending for one step. That can't wait for
-    /// the next tick, because those leases may expire soon.
+    /// Chooses further successors and sends them Prepare, if more leases needed one than
+    /// [`MAX_CHOICES_PER_STEP`], as after the crash of a large node. The driver calls it as soon as
+    /// the successors chosen so far are ready, because the remaining leases may expire before the
+    /// next tick.
     pub(crate) fn prepare_more(
         &mut self,
         leases: &LeaseTable,
@@ -129,13 +153,15 @@ impl Moves {
             .send_prepares(step.now, step.time(), &step.timings, step.outputs);
     }
 
+    /// Forgets the handovers that are over or have failed. A node that did not get ready in time
+    /// gets no leases for balance for a while, so that the same move is not tried again and again.
     fn remove_obsolete(&mut self, now: LocalTime, leases: &LeaseTable, roster: &mut Roster) {
         for node in self.handovers.remove_obsolete(now, leases, roster) {
-            roster.health.record_interruption(node, now);
+            roster.health.back_off_moves_to(node, now);
         }
     }
 
-    /// The next moves for drains and even shares.
+    /// Returns the next wave of moves that drain a node or even out the numbers of leases.
     fn next_wave(
         &mut self,
         time: HybridTimestamp,
@@ -143,12 +169,14 @@ impl Moves {
         roster: &Roster,
         step: &Step<'_>,
     ) -> Vec<Move> {
-        // The shares are not known until the misplaced leases have their successors. A drain does
-        // not wait for that.
+        // These nodes are allowed to get leases so that all nodes have equally many. The list is
+        // empty while leases are waiting to leave holders that have lost their replica, because
+        // those moves will change the numbers again. A drain does not use this list, and so does
+        // not wait.
         let trusted = roster.topology.iter().filter(|&(name, id)| {
             step.has_even_shares
                 && leases.misplaced.is_empty()
-                && step.now >= self.balances_from
+                && step.now >= self.balancing_paused_until
                 && roster.can_take_leases(name)
                 && roster.health.is_trusted(name, id, step.now, &step.timings)
         });
@@ -162,7 +190,7 @@ impl Moves {
             trusted: &trusted,
             old_until: HybridTimestamp::from_time(old_until),
             max_moves: step.limits.wave_moves,
-            max_rows: step.limits.wave_moves * ROWS_PER_MOVE,
+            max_leases_read: step.limits.wave_moves * LEASES_READ_PER_MOVE,
         })
     }
 }

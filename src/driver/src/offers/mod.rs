@@ -1,10 +1,15 @@
-//! `Offers`: the negotiations about new leases, their flow control, and repetition of their offers.
+//! Sends the offers of new leases, repeats them until they are answered, and limits their number.
+//!
+//! This is the step between granting and publishing a lease. When a batch with new leases is
+//! stored, `Offers` sends each to its node and records the answer. `renewal.rs` then publishes the
+//! lease, or grants another one. [`negotiation`] has the state of a single offer, and the choice of
+//! its node.
 //!
 //! A new lease costs the driver, the store and the holder much more than a renewal, and a driver
-//! writes only one batch at a time. So the number of offers **in flight** is limited, as a
-//! transport protocol limits unacknowledged packets. An overloaded driver gets its ticks late: each
-//! late tick halves the limit. While ticks are on time and groups wait, each tick raises it by a
-//! quarter. Renewals and accepted leases are not limited.
+//! writes only one batch at a time. So the number of offers **in flight** (sent, but not answered)
+//! is limited, as a transport protocol limits unacknowledged packets. A late tick shows that the
+//! driver is overloaded, and halves the limit. While ticks are on time and groups are waiting, each
+//! tick raises it by a quarter. Renewing and publishing leases is never limited.
 
 pub mod negotiation;
 
@@ -25,37 +30,41 @@ use crate::offers::negotiation::Negotiation;
 use crate::step::Step;
 use crate::store_link::ResendTimer;
 
-/// Late ticks don't lower the limit below this number of offers.
+/// An overloaded driver lowers its limit of unanswered offers, but not below this number.
 const MIN_LIMIT: usize = 1_000;
 
-/// The limit grows to at most this multiple of its initial value.
+/// The limit of unanswered offers grows to at most this multiple of its initial value.
 const MAX_GROWTH: usize = 4;
 
-/// Unanswered offers that were sent this many times are no longer in flight.
+/// The driver limits the number of unanswered offers. An offer stops counting against that limit
+/// when it has been sent this many times, so that a silent node can't block all grants. The offer
+/// is still repeated.
 const MAX_SENT_IN_FLIGHT: u32 = 3;
 
-/// Limits the offers in flight and repeats unanswered ones.
+/// The open offers of the active driver. It repeats them until they are answered, and limits how
+/// many may be unanswered (*in flight*) at a time.
 #[derive(Debug)]
 pub struct Offers {
-    /// Each belongs to a stored lease that is not accepted.
+    /// One negotiation for each lease that is stored but not yet published.
     pub negotiations: GroupMap<Negotiation>,
-    /// Maximum number of offers in flight.
+    /// The maximum number of unanswered offers. It adapts to the load of the driver.
     limit: usize,
     initial_limit: usize,
-    /// The unanswered offers of each stored batch.
+    /// The unanswered offers, grouped by the batch that granted their leases.
     batches: Vec<OfferBatch>,
-    /// Number of offers in flight.
+    /// The number of unanswered offers that count against `limit`.
     in_flight: usize,
-    /// Whether groups had to wait for a grant since the last tick, because the limit was reached.
-    pub is_full: bool,
+    /// Whether a group has had to wait for its grant since the last tick, because too many offers
+    /// were unanswered.
+    pub is_offer_limit_reached: bool,
 }
 
 /// The unanswered offers of one stored batch. They are repeated together.
 #[derive(Debug)]
 struct OfferBatch {
-    /// Group and start of each lease.
+    /// The group and the start of each offered lease.
     offers: Vec<(GroupId, HybridTimestamp)>,
-    /// How often they were sent.
+    /// How many times these offers have been sent, including the first time.
     send_count: u32,
     timer: ResendTimer,
 }
@@ -68,11 +77,14 @@ impl Offers {
             initial_limit: limit,
             batches: Vec::new(),
             in_flight: 0,
-            is_full: false,
+            is_offer_limit_reached: false,
         }
     }
 
-    /// Offers the unaccepted leases of a batch that was read from the store.
+    /// Continues from a batch that was read from the store, after a takeover or a write conflict.
+    /// It drops the negotiations whose lease is not in that batch, and sends an offer for each
+    /// unaccepted lease that has no answer yet. See the test
+    /// `negotiations_of_leases_that_are_no_longer_stored_end`.
     pub(crate) fn load(&mut self, batch: &LeaseBatch, time: HybridTimestamp, step: &mut Step<'_>) {
         self.negotiations.retain(|group, negotiation| {
             let row = batch.get(*group);
@@ -91,11 +103,13 @@ impl Offers {
         self.offer(&unanswered, time, step);
     }
 
-    /// Ends and begins the negotiations of a committed batch. Returns the groups to
-    /// [`offer`](Self::offer).
+    /// Call it when a batch is committed. It ends the negotiations whose lease the batch has
+    /// published, replaced or removed, and begins the `new` ones. Returns the groups of the new
+    /// negotiations, whose offers the caller must send with [`offer`](Self::offer).
     pub(crate) fn on_stored(&mut self, changes: &Changes, new: Vec<Negotiation>) -> Vec<GroupId> {
         for (group, change) in changes.leases().iter() {
-            // The negotiation continues if only the expiration of its lease has changed.
+            // A batch can also rewrite an unaccepted lease without replacing it, for example to
+            // give it an expiration of its own. Its negotiation then continues.
             let both = change.as_ref().zip(self.negotiations.get(group));
             if both.is_none_or(|(lease, negotiation)| {
                 lease.accepted || lease.start != negotiation.offer.start
@@ -111,7 +125,7 @@ impl Offers {
         new.into_iter().map(begin).collect()
     }
 
-    /// Whether there are negotiations, and all have their answer.
+    /// Whether at least one lease is on offer, and the nodes have answered all offers.
     pub(crate) fn are_all_answered(&self) -> bool {
         !self.negotiations.is_empty()
             && self
@@ -120,13 +134,15 @@ impl Offers {
                 .all(|negotiation| negotiation.answer.is_some())
     }
 
-    /// Limits the offers in flight, and repeats unanswered offers.
+    /// Adapts the limit of unanswered offers, and repeats the offers that are due. `delay` says how
+    /// late this tick is.
     pub(crate) fn tick(&mut self, time: HybridTimestamp, delay: Duration, step: &mut Step<'_>) {
         self.update_limit(delay, &step.timings);
         self.resend_due(time, step);
     }
 
-    /// Removes answered offers and adapts the limit. `delay` is the delay of this tick.
+    /// Removes the offers that are answered or replaced, and adapts the limit to `delay`, which
+    /// says how late this tick is.
     fn update_limit(&mut self, delay: Duration, timings: &Timings) {
         let had_offers = !self.batches.is_empty();
         self.batches.retain_mut(|batch| {
@@ -138,25 +154,34 @@ impl Offers {
             });
             !batch.offers.is_empty()
         });
-        // A short tick is often a few milliseconds late without any overload.
+        // A tick counts as late if it is delayed by more than a tenth of the tick interval. But
+        // timers are often a few milliseconds late without any overload. So the threshold is at
+        // least a fortieth of the lease interval or 50 ms, whichever is less.
         let late = (timings.tick / 10).max(timings.due_within().min(Duration::from_secs(1)) / 20);
         if delay > late && had_offers {
+            // The offers keep the driver so busy that its ticks are late. Fewer offers are allowed,
+            // before the renewals become late too. See the test `new_leases_do_not_delay_renewals`.
             self.limit = (self.limit / 2).max(MIN_LIMIT.min(self.initial_limit));
-        } else if delay <= late / 5 && self.is_full {
+        } else if delay <= late / 5 && self.is_offer_limit_reached {
             self.limit = (self.limit + self.limit / 4).min(MAX_GROWTH * self.initial_limit);
         }
-        self.is_full = false;
+        self.is_offer_limit_reached = false;
         let batches = self.batches.iter();
+        // An offer stops counting against the limit when it has been sent several times without an
+        // answer. Otherwise a single silent node could use up the limit, and block the grants to
+        // all other nodes. See the test `silent_candidate_does_not_delay_leases_of_other_nodes`.
         let in_flight = batches.filter(|batch| batch.send_count < MAX_SENT_IN_FLIGHT);
         self.in_flight = in_flight.map(|batch| batch.offers.len()).sum();
     }
 
-    /// Number of leases that may be granted now.
+    /// The number of leases that may be granted now without exceeding the limit of unanswered
+    /// offers.
     pub(crate) fn available(&self) -> usize {
         self.limit.saturating_sub(self.in_flight)
     }
 
-    /// Sends the offers of a stored batch.
+    /// Sends the offers of these groups for the first time, and starts the timer that repeats them.
+    /// Their leases must be stored already.
     pub(crate) fn offer(&mut self, groups: &[GroupId], time: HybridTimestamp, step: &mut Step<'_>) {
         let negotiations = &self.negotiations;
         let with_start = |group: &GroupId| Some((*group, negotiations.get(group)?.offer.start));
@@ -172,7 +197,9 @@ impl Offers {
         }
     }
 
-    /// Records an answer. Returns whether it was the last one and no group waits for a grant.
+    /// Records a node's answer to an offer. Returns true if that was the last outstanding answer
+    /// and no group is waiting for a grant. The driver then writes the next batch at once, instead
+    /// of at the next tick.
     pub(crate) fn on_answer(&mut self, answer: &LeaseGrantedResponse, step: &mut Step<'_>) -> bool {
         if !self
             .negotiations
@@ -188,11 +215,12 @@ impl Offers {
         }
         let is_last = self.in_flight == 1;
         self.in_flight = self.in_flight.saturating_sub(1);
-        is_last && !self.is_full
+        is_last && !self.is_offer_limit_reached
     }
 
-    /// Repeats unanswered offers. Batches of at most 1,000 offers are repeated at each tick, larger
-    /// ones with pauses that double up to half the lease interval.
+    /// Repeats the unanswered offers, because an offer or its answer may have been lost. If a batch
+    /// has at most 1,000 of them, they are repeated at each tick. For a larger batch, the pauses
+    /// double up to half the lease interval.
     fn resend_due(&mut self, time: HybridTimestamp, step: &mut Step<'_>) {
         let (now, timings) = (step.now, step.timings);
         inject!(OfferSentOnce, return);
@@ -214,7 +242,7 @@ impl Offers {
     }
 }
 
-/// Sends each holder one list.
+/// Sends the offers, as one message for each node.
 fn send_offers(
     offers: &[(GroupId, HybridTimestamp)],
     time: HybridTimestamp,

@@ -1,10 +1,13 @@
-//! Choice of the node that gets a new lease, and the negotiation with that node.
+//! Chooses the node that gets a new lease, and keeps the state of the negotiation with that node.
 //!
-//! The driver **grants** a lease: it stores the lease with its holder, not accepted yet. Then it
-//! sends the holder an **offer** ([`LeaseGranted`]), and repeats it until the holder's **answer**
-//! ([`LeaseGrantedResponse`]) arrives: the holder accepts the lease, or declines it and names the
-//! node that leads the group. Both messages have their names from Ignite. A **reply** is always one
-//! of the store.
+//! The driver first **grants** a lease: it stores the lease with its holder, as not accepted yet.
+//! Then it sends the holder an **offer** ([`LeaseGranted`]), and repeats it until the holder's
+//! **answer** ([`LeaseGrantedResponse`]) arrives. The holder either accepts the lease, or declines
+//! it and names the node that leads the group's replicas. The two messages have their names from
+//! Ignite. In this crate, an *answer* comes from a node, and a *reply* from the store.
+//!
+//! The same choice, `choose_holder`, picks the successor for a handover. It prefers healthy nodes,
+//! and then those with a small **share**, which is the number of leases that a node holds.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +21,17 @@ use leasehold_metadata::catalog::rules::Rules;
 
 use crate::roster::{Roster, eligible_holders};
 
-/// The negotiation about one granted lease.
+/// The offer of one lease and its answer. It is kept from when the grant is stored until the lease
+/// is published, replaced or removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Negotiation {
     /// The node that was offered the lease.
     pub holder: Incarnation,
     /// The offer, as it was first made.
     pub offer: LeaseGranted,
-    /// Nodes that have declined since the group last had an accepted lease. A second offer to one
-    /// of them is forced, so that two nodes can't redirect to each other for ever.
+    /// The nodes that have declined an offer since the group last had an accepted lease. A node
+    /// that declines names another node, which gets the next offer. So that this can't go on for
+    /// ever, a second offer to the same node is *forced*, and can't be declined.
     pub declined_by: Vec<NodeName>,
     /// Whether the group is new, and has had no accepted lease yet.
     pub is_first_lease: bool,
@@ -35,7 +40,8 @@ pub struct Negotiation {
 }
 
 impl Negotiation {
-    /// The negotiation about a stored lease that another driver has granted.
+    /// Reconstructs the negotiation for an unaccepted lease that the driver has found in the store,
+    /// for example after a takeover.
     pub(crate) fn of_stored(lease: &Lease) -> Self {
         Self {
             holder: lease.holder(),
@@ -43,7 +49,8 @@ impl Negotiation {
                 group: lease.group,
                 start: lease.start,
                 expiration: lease.expiration,
-                // The exact time is unknown, but it was before this start.
+                // The store does not say when the group's previous lease expired. It expired before
+                // this lease started, so the start is a safe substitute.
                 predecessor_expiration: Some(lease.start),
                 force: false,
                 sent: lease.start,
@@ -54,7 +61,7 @@ impl Negotiation {
         }
     }
 
-    /// Returns the offer to send at this time.
+    /// Returns a copy of the offer with `time` as its time of sending.
     pub(crate) fn offer_at(&self, time: HybridTimestamp) -> LeaseGranted {
         LeaseGranted {
             sent: time,
@@ -62,9 +69,12 @@ impl Negotiation {
         }
     }
 
-    /// Applies the holder's first answer and returns true. Ignores later answers, answers about
-    /// another start, and answers of another incarnation.
+    /// Records the answer and returns true, if it is the first one for this offer from the node
+    /// that got the offer. Any other answer is ignored.
     pub(crate) fn apply_answer(&mut self, answer: &LeaseGrantedResponse) -> bool {
+        // An answer can arrive late, when the group already has another offer, or can come from a
+        // node that has restarted since. Counting it would publish a lease that its holder has
+        // never accepted.
         let is_same_start = answer.start == self.offer.start;
         inject!(ReplyMatchedByGroup, let is_same_start = true);
         let is_valid = is_same_start && answer.node == self.holder.id;
@@ -80,17 +90,20 @@ impl Negotiation {
     }
 }
 
-/// The number of leases of each node. Those that are moving count for their next holder.
+/// The *share* of each node, which is the number of leases that it holds. A lease that is being
+/// handed over counts for its successor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shares {
     pub counts: BTreeMap<NodeId, usize>,
-    /// The number that each node has if the shares are even, rounded up.
+    /// The number of leases that each healthy node would have if all had equally many, rounded up.
+    /// It stays 0 in a `Shares` that counts only one table.
     pub even: usize,
-    /// The shares within the table whose leases are being placed.
+    /// How many leases each node has of the one table whose leases are currently being placed.
+    /// These numbers serve to spread each single table over the nodes too.
     pub table: Option<TableShares>,
 }
 
-/// The shares of the nodes within one table.
+/// How many leases of one table each node holds.
 #[derive(Clone, Debug)]
 pub(crate) struct TableShares {
     pub table: ObjectId,
@@ -102,7 +115,9 @@ impl Shares {
         self.counts.get(&node).copied().unwrap_or(0)
     }
 
-    /// Counts a lease for one node instead of another.
+    /// Takes one lease from the count of `from` and adds it to the count of `to`, both in the
+    /// totals and in `table`. If one of the two nodes is `None`, only the count of the other
+    /// changes.
     pub(crate) fn transfer(&mut self, from: Option<NodeId>, to: Option<NodeId>) {
         if let Some(table) = &mut self.table {
             table.shares.transfer(from, to);
@@ -116,18 +131,21 @@ impl Shares {
     }
 }
 
-/// A node proposed for a new lease.
+/// The node that is preferred for a group's next lease, such as the previous holder or the
+/// successor that a denial names. [`choose_holder`] passes it over if another node is healthier.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub name: NodeName,
-    /// Whether the previous holder named this node when it gave up the lease. Otherwise the node
-    /// held the previous lease itself, or was named as the group's leader.
+    /// Whether the denial of the previous lease names this node as the successor. Otherwise the
+    /// node held the previous lease itself, or a node that declined an offer has named it as the
+    /// group's leader.
     pub is_named_successor: bool,
 }
 
 impl Proposal {
-    /// The node proposed after an accepted lease: its holder, or the successor that its denial
-    /// names.
+    /// The preferred holder of the lease that follows the accepted `lease`. If `lease` was denied,
+    /// that is the successor which the denial names, or `None` if it names none. Otherwise it is
+    /// the same holder again.
     pub(crate) fn after(lease: &Lease) -> Option<Self> {
         let name = if lease.prolongable {
             lease.holder_name.clone()
@@ -141,28 +159,30 @@ impl Proposal {
     }
 }
 
-/// What the choice of a lease's holder depends on, apart from the nodes.
+/// The inputs by which [`choose_holder`] decides between equally healthy nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Preference<'a> {
     pub proposal: Option<&'a Proposal>,
-    /// A node that has given up the group's lease.
+    /// The holder of the group's current lease, if that lease was denied. It is chosen last.
     pub resigned: Option<NodeId>,
-    /// The shares of the nodes, if they are to be even.
+    /// How many leases each node holds. `None` if the number of leases is not to be balanced.
     pub shares: Option<&'a Shares>,
 }
 
-/// Chooses the holder of a new lease among the [`eligible_holders`].
+/// Chooses the holder of a new lease among the [`eligible_holders`], or returns `None` if there are
+/// none.
 ///
-/// The order of preference is:
-/// 1. nodes that are not stalled;
-/// 2. nodes that are not draining;
-/// 3. nodes with the fewest recent absences. One absence is not counted for the proposed node and a
-///    named successor;
-/// 4. the named successor, the proposed node, any other, the node that has resigned. The proposed
-///    node counts as any other if it has its even share already;
-/// 5. the node with the smallest share of the table, and then of all leases;
-/// 6. the smallest hash of (name, group), which spreads the leases over the nodes. Without
-///    [`Rules::spreads_offers`], the smallest name.
+/// Each of these criteria decides only between nodes that are equal in the earlier ones:
+///
+/// 1. Nodes that are stalled (up, but not serving) come last.
+/// 2. Nodes that are draining come last.
+/// 3. Fewer recent absences, such as crashes, are better. A node that the next criterion prefers is
+///    forgiven one absence.
+/// 4. A successor that was named in a denial comes first. Any other proposed node comes first only
+///    if it has less than an even share of the leases. The node that has resigned comes last.
+/// 5. Fewer leases of the group's table are better, and then fewer leases in all.
+/// 6. The smallest hash of name and group wins, which spreads the leases over the nodes. Without
+///    [`Rules::spreads_offers`], the smallest name wins.
 pub(crate) fn choose_holder(
     group: GroupId,
     assignment: &Assignment,
@@ -201,7 +221,8 @@ pub(crate) fn choose_holder(
     })
 }
 
-/// A hash of (name, group). Must be the same in every release: it decides which node gets a lease.
+/// The hash of a node's name and a group, which breaks ties between equally good nodes. It decides
+/// which node gets a lease, so it must be the same in every release.
 pub fn hash(name: &str, group: GroupId) -> u64 {
     SplitMix64::new(SplitMix64::hash(group.packed(), name)).next()
 }

@@ -1,33 +1,39 @@
-//! Health of the nodes that are up: wrong clocks, recent absences, and whether renewals reach them.
+//! Judges the nodes that are up, so that leases go to those that will really serve them.
+//!
+//! A crash is detected in `membership.rs`. This file handles the faults of nodes that still send
+//! heartbeats, and remembers which nodes have failed lately. Its results decide whose leases are
+//! renewed, and which node is preferred for a new lease.
 //!
 //! **Wrong clocks.** A node whose clock differs from the driver's by more than the maximum skew
-//! gets no new lease. The leases that it holds depend on the direction:
+//! gets no new lease. What happens to the leases that it holds depends on the direction:
 //!
-//! * A fast node takes its leases for expired too early and stops serving. They are not prolonged,
-//!   so they expire and other replicas get the next ones. This needs several reports, because a
-//!   driver that was busy for a moment is slow itself. If most nodes are fast, the driver's own
-//!   clock is probably slow, and all leases are prolonged. A node's estimate of the time is also
-//!   fast by the delay of its quickest heartbeat, which can be long on a new connection. So until a
-//!   fast clock is confirmed, a single correct report clears it.
-//! * A slow node would serve after the end of its leases, when another node may be the holder
-//!   already. They are prolonged, so that they do not end.
+//! * A node with a fast clock takes its leases for expired too early, and stops serving. So they
+//!   are not renewed, and other replicas get the next ones. Several reports must confirm the fast
+//!   clock first, because a node also looks fast to a driver that was busy for a moment, or if the
+//!   first heartbeats on its connection were delayed. Until then, a single correct report clears
+//!   the suspicion. If most nodes are fast, the driver's own clock is probably slow, and all leases
+//!   are renewed.
+//! * A node with a slow clock would serve beyond the end of its leases, when another node may be
+//!   the holder already. So its leases are renewed, and don't end.
 //!
-//! **Absences.** A node that was away is chosen after the other candidates for 1 minute after its
-//! return. Each further absence doubles this time, up to 16 minutes. If the node is the only
-//! candidate, it gets the lease at once.
+//! **Absences.** A node is absent if it goes down without announcing it, as in a crash. For 1
+//! minute after its return, it is chosen only after the other candidates. Each further absence
+//! doubles this time, up to 16 minutes. If the node is the only candidate, it gets the lease at
+//! once.
 //!
-//! **Planned stops** are no absences. But leases move to a node for even shares only two lease
-//! intervals after its return, twice as long after each further stop. The same holds for a node
-//! that did not get ready for such a move.
+//! **Planned stops** are not absences, but they start a *back-off*: leases move to the node for
+//! balance only two lease intervals after its return, and each further stop doubles that time. The
+//! same back-off applies to a node that did not get ready for such a move.
 //!
 //! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or
-//! never. Its reports then show expired or outdated leases while the stored ones are valid. It is
-//! stalled if that repeats, or if its reports stop. Its leases are not prolonged if another replica
-//! can serve. So no lease moves if all replicas have the same fault. Offers use the same connection
-//! as renewals, so a node that gets no offers is stalled too.
+//! never. Its reports then show expired leases although the stored ones are valid. The node is
+//! *suspected* after one such report, and *stalled* if that repeats or if its reports stop. The
+//! leases of a stalled node are not renewed if another replica can serve, so no lease moves if all
+//! replicas have the same fault. Offers use the same connection as renewals, so a node that gets no
+//! offers is stalled too.
 //!
 //! **A node whose service is down** counts as stalled for that time, and afterwards as one that has
-//! stopped as planned.
+//! stopped as planned. The service is the program that answers requests under the node's leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,50 +46,63 @@ use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
-/// A clock counts as wrong for this time after the last message that showed it.
+/// A node's clock counts as wrong for this long after the last message that showed the error.
 const WRONG_CLOCK_DURATION: Duration = Duration::from_secs(5);
 
-/// A clock must be fast for this time before leases are not prolonged.
+/// A node's reports must show a fast clock for this long before the driver stops renewing its
+/// leases.
 const FAST_CLOCK_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
-/// Reports must show expired leases over this time before a node is stalled.
+/// A node counts as stalled when it has reported expired leases at least twice, this far apart,
+/// although the stored leases were valid.
 const STALL_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
-/// A single absence is remembered for this time after the node's return.
+/// After a single crash or other unannounced absence, other nodes are preferred for this long,
+/// counted from the node's return.
 const ABSENCE_REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
-/// Each further absence doubles that time, at most this often.
+/// Each further crash or other unannounced absence of a node doubles [`ABSENCE_REMEMBERED_FOR`],
+/// but at most this many times. The delay of a [`MoveBackoff`] doubles up to `2 * MAX_DOUBLINGS`
+/// times.
 const MAX_DOUBLINGS: u32 = 4;
 
-/// Health of all nodes.
+/// What a driver has observed about each node: a wrong clock, recent failures, and whether renewals
+/// reach it.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
     wrong_clocks: BTreeMap<NodeId, WrongClock>,
     absences: BTreeMap<NodeName, Absences>,
-    /// Planned stops, and moves for which the node did not get ready.
-    interruptions: BTreeMap<NodeName, Interruptions>,
-    /// When the distrust ends that this driver has taken over from an earlier process.
+    /// The nodes that get no leases for balance for a while, because they have stopped as planned
+    /// or did not get ready for a move.
+    move_backoffs: BTreeMap<NodeName, MoveBackoff>,
+    /// The time until which each of these nodes gets no leases for balance. Only the simulator
+    /// sets it: when it continues a stored simulation with a new driver, it passes on which nodes
+    /// had failed recently.
     inherited_distrust: BTreeMap<NodeName, LocalTime>,
-    /// All nodes that are up.
+    /// For each node that is up, whether its reports arrive and show valid leases.
     progress: BTreeMap<NodeId, Progress>,
-    /// The nodes that have just left after reports with expired leases, and when. A node with a
-    /// slow link can leave and return between two renewals.
+    /// The [`Progress`] of the nodes that went down shortly after reporting expired leases, each
+    /// with the time at which it went down. A node gets its entry back if it returns within a
+    /// lease interval.
     absent_progress: BTreeMap<NodeId, (Progress, LocalTime)>,
 }
 
-/// Whether a node's reports arrive, and whether they show valid leases.
+/// Tracks whether a node that is up really serves: whether its reports arrive, and whether they
+/// show valid leases.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Number of ticks since the last report.
+    /// The number of ticks since the node's last report. Counting ticks instead of time keeps a
+    /// pause of the driver from making all nodes look silent.
     silent_ticks: u64,
     expired: Option<ExpiredReports>,
-    /// Whether the last report that could be judged had valid leases.
+    /// Whether the node's last report showed valid leases. A report of expired leases is ignored
+    /// if the driver had stored no renewal that the node should have received.
     is_valid: bool,
     is_service_down: bool,
     state: ProgressState,
 }
 
-/// The times of the recent reports in which a node had expired leases.
+/// When the first and the last of a node's recent reports with expired leases arrived.
 #[derive(Clone, Copy, Debug)]
 struct ExpiredReports {
     first: LocalTime,
@@ -94,14 +113,18 @@ struct ExpiredReports {
 enum ProgressState {
     #[default]
     Serving,
-    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over
-    /// none of a stalled node.
+    /// A recent report of the node showed expired leases, or its next report is overdue. The node
+    /// keeps its own leases, but is not used as the successor for those of other nodes.
     Suspected,
+    /// The node has repeatedly reported expired leases, or has stopped reporting. It loses its
+    /// leases if another replica can serve.
     Stalled,
 }
 
 impl Progress {
-    /// The time of an absence does not count as time without expired leases.
+    /// The state with which a node continues after it was down for `absent_for`. Reports of expired
+    /// leases are forgotten after a while, so their times are moved forward by `absent_for`.
+    /// Otherwise a node could seem to have recovered just by being down.
     fn after_absence(self, absent_for: Duration) -> Self {
         Self {
             silent_ticks: 0,
@@ -113,11 +136,14 @@ impl Progress {
         }
     }
 
-    /// The state at a tick.
+    /// Forgets old reports of expired leases, and returns whether the node now counts as serving,
+    /// suspected or stalled.
     fn next_state(&mut self, now: LocalTime, timings: &Timings) -> ProgressState {
         let silent_for = timings.tick.times(self.silent_ticks);
-        // A stalled node stays so until its last leases are replaced. Otherwise it could get the
-        // next ones.
+        // A stalled node (one that is up, but does not serve) is losing its leases. Its reports of
+        // expired leases are remembered until the stored leases have expired on every clock and
+        // have been replaced. If it counted as recovered just before that, it could get the next
+        // leases too. See the scenario `stalled-node-chosen-again`.
         let remembered_for = timings.lease_interval
             + match self.state {
                 ProgressState::Stalled => timings.max_skew + 2 * timings.tick,
@@ -133,6 +159,9 @@ impl Progress {
         let has_recovered = self.is_valid && !is_suspected;
         match self.state {
             _ if is_repeated || silent_for > timings.unreachable_after() => ProgressState::Stalled,
+            // A stalled node has not recovered just because its reports of expired leases are old.
+            // It must also have reported valid ones, or it could get leases that it can't serve.
+            // The test `no_lease_moves_if_no_node_gets_renewals` reaches this.
             ProgressState::Stalled if !has_recovered => ProgressState::Stalled,
             _ if is_suspected => ProgressState::Suspected,
             _ => ProgressState::Serving,
@@ -142,26 +171,32 @@ impl Progress {
 
 #[derive(Clone, Copy, Debug)]
 struct WrongClock {
-    /// Difference from the driver's clock. Negative if the node's clock is slow.
+    /// How far the node's clock is ahead of the driver's. Negative if the node's clock is slow.
     ahead: SignedDuration,
-    /// All reports since this time have shown the wrong clock.
+    /// All reports of the node since this time have shown its clock to be wrong.
     since: LocalTime,
-    /// Time of the last message that has shown it.
+    /// When the last message arrived that showed the node's clock to be wrong.
     shown_at: LocalTime,
-    /// Whether the clock has been [fast](Self::is_fast) at some time.
+    /// Whether the clock had been [confirmed as fast](Self::is_fast) before a report showed it to
+    /// be right. It then counts as wrong until [`WRONG_CLOCK_DURATION`] after `shown_at`, in spite
+    /// of such reports.
     was_fast: bool,
-    /// Whether a correct report has shown that network delay may explain the difference.
+    /// Whether the clock seemed fast only briefly, and a report then showed it to be right. The
+    /// cause was probably network delay, so the next tick removes this entry.
     is_cleared: bool,
 }
 
 impl WrongClock {
-    /// Whether the node's leases must not be prolonged.
+    /// Whether the node's clock has been ahead for so long that it is confirmed as fast. Such a
+    /// node takes its leases for expired too early and stops serving, so they should go to other
+    /// nodes.
     fn is_fast(&self, timings: &Timings) -> bool {
         self.ahead.is_positive()
             && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION)
     }
 }
 
+/// How often a node has recently gone down without announcing it, and when that is forgotten.
 #[derive(Clone, Copy, Debug, Default)]
 struct Absences {
     count: u32,
@@ -169,21 +204,27 @@ struct Absences {
 }
 
 impl Absences {
-    /// How long they are remembered after the node's return.
+    /// How long these absences count against the node after its return. The time doubles with each
+    /// absence.
     fn remembered_for(self) -> Duration {
         ABSENCE_REMEMBERED_FOR * (1 << self.count.saturating_sub(1).min(MAX_DOUBLINGS))
     }
 }
 
+/// Keeps a node from getting leases for balance for a while after one of these events: it has
+/// stopped as planned, the program that answers its requests was down, or it did not answer Prepare
+/// in time. `count` is the number of these events.
 #[derive(Clone, Copy, Debug, Default)]
-struct Interruptions {
+struct MoveBackoff {
     count: u32,
-    /// When the last one has ended.
+    /// The time from which the delay is measured: the last of these events, or the node's return
+    /// after it.
     ended_at: LocalTime,
 }
 
-impl Interruptions {
-    /// Time from the last one until leases move to the node.
+impl MoveBackoff {
+    /// For how long after `ended_at` the node gets no leases for balance: two lease intervals if
+    /// `count` is 1, and twice as long for each further count.
     fn delay(self, timings: &Timings) -> Duration {
         timings.lease_interval * (1 << self.count.min(2 * MAX_DOUBLINGS))
     }
@@ -198,7 +239,11 @@ pub(crate) fn clock_error(
     max_skew: Duration,
 ) -> Option<SignedDuration> {
     let sent = report.sent.time();
-    // The node has seen this time on a driver's clock before it sent the report.
+    // A report with an old timestamp may just have been delayed, so comparing it with the driver's
+    // present time can't prove that the node's clock is slow. It is compared instead with the
+    // latest timestamp that the node had received from a driver, which had certainly passed when
+    // the report was sent. See the test
+    // `node_with_a_slow_clock_keeps_its_leases_and_gets_no_new_ones`.
     let seen = report
         .last_driver_time
         .map_or(ClusterTime::ZERO, HybridTimestamp::time);
@@ -211,24 +256,30 @@ pub(crate) fn clock_error(
     }
 }
 
-/// Stored leases that are renewed in time.
+/// Says that the store has valid leases which the driver keeps renewing. Only then is it a node's
+/// own fault if it reports expired leases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Renewals {
-    /// Their common expiration.
+    /// The common expiration of the stored leases.
     pub expiration: HybridTimestamp,
-    /// When the last batch was stored whose predecessor had no such leases.
+    /// When the first batch of the current, unbroken series of renewals was stored. Before that
+    /// batch, the store had no valid leases to renew.
     pub since: HybridTimestamp,
 }
 
-/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could
-/// not have valid leases.
+/// Judges by the `leases` that a node has reported at `time` whether renewals reach it in time.
+/// Returns `None` if the node has no valid leases but is not to blame, because there were no
+/// renewals that it should have received.
 pub(crate) fn has_valid_leases(
     leases: &AppliedLeases,
     time: HybridTimestamp,
     renewals: Option<Renewals>,
     timings: &Timings,
 ) -> Option<bool> {
-    // The first of these batches has as long to arrive as each later one.
+    // When renewals begin or resume, reports that were sent before the first renewal reached the
+    // node still show expired leases. So nodes are judged only half a lease interval after that
+    // renewal was stored. Otherwise healthy nodes would lose their leases. See the test
+    // `reports_that_cross_the_first_renewal_after_a_gap_stall_no_node`.
     let is_due = |renewals: &Renewals| renewals.since.plus(timings.due_within()) <= time;
     let Some(stored) = renewals.filter(is_due) else {
         return (leases.expiration > Some(time)).then_some(true);
@@ -238,7 +289,8 @@ pub(crate) fn has_valid_leases(
 }
 
 impl NodeHealth {
-    /// Records a message that showed a wrong clock. Returns whether this is new.
+    /// Records a message that has shown a node's clock to be wrong. Returns true unless the clock
+    /// was already known to be wrong in the same direction.
     pub(crate) fn record_wrong_clock(
         &mut self,
         node: NodeId,
@@ -259,7 +311,9 @@ impl NodeHealth {
         is_new
     }
 
-    /// Records a correct clock. Returns whether it counts as wrong at least until the next tick.
+    /// Records a report that has shown a node's clock to be right. Returns whether an earlier
+    /// message had shown it to be wrong. It then still counts as wrong until
+    /// [`expire`](Self::expire) removes its entry.
     pub(crate) fn record_correct_clock(
         &mut self,
         node: NodeId,
@@ -270,16 +324,21 @@ impl NodeHealth {
             return false;
         };
         clock.was_fast |= clock.is_fast(timings);
+        // A node's estimate of the cluster time is ahead by the network delay, which can be long on
+        // a new connection. So if a clock has seemed fast only briefly, one report with the right
+        // time ends the suspicion. Otherwise the node would get no leases for 5 s. See the test
+        // `one_correct_report_clears_a_fast_clock_that_is_not_confirmed`.
         clock.is_cleared = clock.ahead.is_positive() && !clock.was_fast;
         clock.since = now;
         true
     }
 
-    /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
+    /// Forgets the crashes, stops and wrong clocks of nodes once they are too old to count against
+    /// them. Returns the nodes whose clock counts as right again.
     pub(crate) fn expire(&mut self, now: LocalTime, timings: &Timings) -> Vec<NodeId> {
         self.absences.retain(|_, absences| absences.forget_at > now);
-        self.interruptions.retain(|_, interruption| {
-            now < interruption.ended_at + interruption.delay(timings) + ABSENCE_REMEMBERED_FOR
+        self.move_backoffs.retain(|_, backoff| {
+            now < backoff.ended_at + backoff.delay(timings) + ABSENCE_REMEMBERED_FOR
         });
         let mut corrected = Vec::new();
         self.wrong_clocks.retain(|node, clock| {
@@ -293,13 +352,19 @@ impl NodeHealth {
         corrected
     }
 
-    /// Counts an absence for each node that has left without an announcement, or has another id.
+    /// Records which nodes have gone down or returned. If a node has gone down or restarted without
+    /// announcing it, an absence is counted, and other nodes are preferred for new leases for a
+    /// while. After an announced stop, the node only has to wait before it gets leases for balance.
     pub(crate) fn record_topology_change(
         &mut self,
         old: &Topology,
         new: &Topology,
         now: LocalTime,
     ) {
+        // A node with a very slow link can go down and return between two renewals. Its reports of
+        // expired leases are kept for its return. Otherwise the driver would never see that they
+        // repeat, and the node would keep leases that it can't serve. See the scenario
+        // `round-trip-at-the-limit`.
         let absent = self
             .progress
             .iter()
@@ -314,10 +379,13 @@ impl NodeHealth {
 
         for node in old.nodes() {
             if new.is_leaving(&node) {
-                self.record_interruption(node.name, now);
+                self.back_off_moves_to(node.name, now);
             } else if new.id_of(&node.name) != Some(node.id) {
                 let absences = self.absences.entry(node.name).or_default();
                 absences.count = absences.count.saturating_add(1);
+                // An absence counts against a node from its return, and the loop below sets
+                // `forget_at` then. Until it returns, the entry is kept for the longest possible
+                // time.
                 absences.forget_at = now + ABSENCE_REMEMBERED_FOR * (1 << MAX_DOUBLINGS);
             }
         }
@@ -327,26 +395,29 @@ impl NodeHealth {
                 absences.forget_at = now + absences.remembered_for();
             }
         }
-        for (name, interruptions) in self.interruptions.iter_mut() {
+        for (name, backoff) in self.move_backoffs.iter_mut() {
             if new.id_of(name) != old.id_of(name) {
-                interruptions.ended_at = now;
+                backoff.ended_at = now;
             }
         }
     }
 
-    /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
-    pub(crate) fn record_interruption(&mut self, name: NodeName, now: LocalTime) {
-        let interruptions = self.interruptions.entry(name).or_default();
-        interruptions.count = interruptions.count.saturating_add(1);
-        interruptions.ended_at = now;
+    /// Keeps a node from getting leases for balance for a while, and for twice as long with each
+    /// repetition. Call it after a planned stop, after the program that answers the node's requests
+    /// was down, or when the node did not answer Prepare in time.
+    pub(crate) fn back_off_moves_to(&mut self, name: NodeName, now: LocalTime) {
+        let backoff = self.move_backoffs.entry(name).or_default();
+        backoff.count = backoff.count.saturating_add(1);
+        backoff.ended_at = now;
     }
 
-    /// Lets no leases move to a node for even shares before a time.
+    /// Keeps leases from moving to a node for balance before `time`.
     pub(crate) fn distrust_until(&mut self, name: NodeName, time: LocalTime) {
         self.inherited_distrust.insert(name, time);
     }
 
-    /// Whether leases may move to a node although their holder could keep them.
+    /// Whether leases may move to a node just for balance. The node must be able to serve, and must
+    /// not have failed or restarted recently.
     pub(crate) fn is_trusted(
         &self,
         name: &str,
@@ -357,18 +428,18 @@ impl NodeHealth {
         self.can_serve(id) && self.trusted_at(name, timings) <= now
     }
 
-    /// When the absences and interruptions of a node that is up stop counting against it.
+    /// The time from which leases may move to a node for balance again, after its recent failures
+    /// and stops. The node must be up. Returns zero if nothing counts against it.
     pub(crate) fn trusted_at(&self, name: &str, timings: &Timings) -> LocalTime {
         let absences = self
             .absences
             .get(name)
             .filter(|_| self.absences(name, false) > 0);
-        let interruptions = self.interruptions.get(name);
-        let after_interruptions = interruptions
-            .map(|interruptions| interruptions.ended_at + interruptions.delay(timings));
+        let backoff = self.move_backoffs.get(name);
+        let after_backoff = backoff.map(|backoff| backoff.ended_at + backoff.delay(timings));
         absences
             .map(|absences| absences.forget_at)
-            .max(after_interruptions)
+            .max(after_backoff)
             .max(self.inherited_distrust.get(name).copied())
             .unwrap_or(LocalTime::ZERO)
     }
@@ -378,8 +449,8 @@ impl NodeHealth {
         self.wrong_clocks.contains_key(&node)
     }
 
-    /// Removes the nodes whose leases must not be prolonged: those with a fast clock, unless most
-    /// nodes have one.
+    /// Removes the nodes with a confirmed fast clock from `topology`, so that their leases are not
+    /// renewed.
     pub(crate) fn remove_fast_clocks(&self, topology: &mut Topology, timings: &Timings) {
         let is_fast = |id: NodeId| {
             self.wrong_clocks
@@ -387,12 +458,16 @@ impl NodeHealth {
                 .is_some_and(|clock| clock.is_fast(timings))
         };
         let fast = topology.nodes().filter(|node| is_fast(node.id)).count();
+        // If most nodes seem fast, it is probably the driver's own clock that is slow. Removing
+        // them would end most leases for nothing. See the test
+        // `no_lease_moves_if_all_clocks_are_ahead_of_the_driver`.
         if 2 * fast <= topology.len() {
             topology.retain_nodes(|id| !is_fast(id));
         }
     }
 
-    /// Number of recent absences; one less for a preferred node.
+    /// How often a node has recently gone down without announcing it. With `is_preferred`, one
+    /// absence is forgiven, so that a holder which was briefly away can get its leases back.
     pub(crate) fn absences(&self, name: &str, is_preferred: bool) -> u32 {
         inject!(FlappingNodeIgnored, return 0);
         self.absences.get(name).map_or(0, |absences| {
@@ -400,7 +475,9 @@ impl NodeHealth {
         })
     }
 
-    /// Records that a node is heard. `has_valid_leases` is `None` if that can't be judged.
+    /// Records a report or a heartbeat of a node. `has_valid_leases` says whether it shows that
+    /// renewals reach the node. It is `None` if the node has no valid leases, but there was no
+    /// renewal that it should have received.
     pub(crate) fn record_progress(
         &mut self,
         node: NodeId,
@@ -418,8 +495,9 @@ impl NodeHealth {
         }
     }
 
-    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was
-    /// stalled before.
+    /// Judges from its recent reports whether each node is serving, is suspected of not serving, or
+    /// is stalled (up, but not serving). Call it once at each tick. Returns the nodes whose state
+    /// has changed, each with whether it was stalled before.
     pub(crate) fn update_progress(
         &mut self,
         now: LocalTime,
@@ -439,7 +517,8 @@ impl NodeHealth {
         changed
     }
 
-    /// Whether a node is up but does not serve.
+    /// Whether a node is up but does not serve, because renewals don't reach it, its reports have
+    /// stopped, or its service is down.
     pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
         inject!(StalledHolderKept, return false);
         self.progress.get(&node).is_some_and(|progress| {
@@ -459,25 +538,28 @@ impl NodeHealth {
             .and_modify(|progress| progress.is_service_down = is_down);
     }
 
-    /// Whether any node is stalled.
     pub(crate) fn has_stalled_nodes(&self) -> bool {
         self.progress.keys().any(|node| self.is_stalled(*node))
     }
 
-    /// Whether a node would serve a new lease, as far as the driver knows.
+    /// Whether a node would serve a new lease, as far as the driver knows: it is up, its reports
+    /// show no sign of missed renewals, its service is running, and its clock is right.
     pub(crate) fn can_serve(&self, node: NodeId) -> bool {
         self.progress.get(&node).is_some_and(|progress| {
             progress.state == ProgressState::Serving && !progress.is_service_down
         }) && !self.has_wrong_clock(node)
     }
 
-    /// Number of nodes whose last report has arrived within this time.
+    /// The number of nodes whose last report is at most `within` old.
     pub(crate) fn reached_nodes(&self, within: Duration, timings: &Timings) -> u32 {
         let is_heard = |progress: &&Progress| timings.tick.times(progress.silent_ticks) <= within;
         self.progress.values().filter(is_heard).count() as u32
     }
 
-    /// Begins to count again, because ticks have another length now.
+    /// Restarts the count of ticks since each node's last report. Call it when the tick interval
+    /// has changed, because with longer ticks the old counts would make healthy nodes look silent.
+    /// Nodes that already seem not to serve keep their counts. The scenario `timings-grow` reaches
+    /// this.
     pub(crate) fn reset_ticks(&mut self) {
         let serving = self
             .progress

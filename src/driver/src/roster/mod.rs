@@ -1,4 +1,14 @@
-//! [`Roster`]: the nodes and replicas as a driver sees them, in any role.
+//! Which nodes may hold the lease of which group.
+//!
+//! The [`Roster`] combines the nodes that are up, their [health], and the replicas of each group.
+//! Every decision to grant, renew or move a lease reads it. A standby keeps its roster up to date
+//! too, so that it can take over at any time.
+//!
+//! A **candidate** of a group is a node that is up and has a *voter* of that group, which is a
+//! replica that takes part in the group's consensus. A node is **stalled** if it is up but does not
+//! serve, for example because renewals don't reach it. When a node crashes,
+//! [`Roster::set_topology`] takes it out of the candidates, and so its leases are not renewed any
+//! more.
 
 pub(crate) mod health;
 
@@ -15,33 +25,40 @@ use crate::messages::DriverEvent;
 use crate::roster::health::{NodeHealth, clock_error};
 use crate::step::Step;
 
-/// Decides which nodes may hold leases. A method that changes this returns whether all leases must
-/// be checked again.
+/// The nodes and the replicas as a driver sees them, from which it decides who may hold a lease.
+///
+/// The methods that change the roster return true if the change can affect which leases are
+/// renewed. The caller must then check all leases again.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    /// The nodes that are up.
+    /// All nodes that are up, whatever their health.
     pub up: Topology,
-    /// The nodes that are up and may hold leases, because they have no fast clock.
+    /// The nodes whose leases may be renewed: those in `up`, except for any whose clock is
+    /// confirmed to be too far ahead.
     pub topology: Topology,
     /// The replicas of all groups.
     pub assignments: Arc<Assignments>,
-    /// Whether some groups have not got their [new replicas](crate::replica_scan) yet.
+    /// Whether the members have changed, and the [scan](crate::replica_scan) that updates
+    /// `assignments` is still running.
     pub has_outdated_replicas: bool,
-    /// Wrong clocks, recent absences and reachability of the nodes.
+    /// Which nodes have a wrong clock, have recently crashed, or are up without serving.
     pub health: NodeHealth,
-    /// Nodes that get only the leases that no other node can take.
+    /// The nodes that are being drained. They keep or get only the leases that no other node can
+    /// take.
     pub draining: BTreeSet<NodeName>,
-    /// The nodes that have announced their end and still serve, each with the time from which it
-    /// counts as gone unless it reports again.
+    /// The nodes that have announced that they are stopping, but still serve. Each report of such
+    /// a node extends its entry by the detection time, and the value is the time at which the
+    /// entry expires.
     pub leaving: BTreeMap<NodeId, LocalTime>,
 }
 
 impl Roster {
-    /// **Decides whether a node can take leases**: it is up, is not draining, and neither its
+    /// **Decides whether a node can take leases**: it is up and not draining, and neither its
     /// clock, its connection nor its service keeps it from serving.
     ///
-    /// New tables, removals, shares and the average load all go by this. Any other node gets a
-    /// lease only if the group has no replica on such a node.
+    /// The driver uses this test when it places the replicas of a new table or of a removed node,
+    /// and when it balances leases by count or by load. A node that fails the test gets a lease
+    /// only if no replica of the group is on a node that passes it.
     pub(crate) fn can_take_leases(&self, name: &str) -> bool {
         self.topology.id_of(name).is_some_and(|id| {
             !self.draining.contains(name)
@@ -50,30 +67,38 @@ impl Roster {
         })
     }
 
-    /// Whether a node has announced its end, but still serves, and has not restarted yet.
+    /// Whether a node has announced that it is stopping, but still reports valid leases and has not
+    /// restarted yet.
     pub(crate) fn is_leaving_and_serving(&self, node: &Incarnation) -> bool {
         self.leaving.contains_key(&node.id) && self.up.is_leaving(node)
     }
 
-    /// Whether each group has a candidate that is not stalled.
+    /// Whether every group has a voting replica on a node that is up and not
+    /// [stalled](NodeHealth::is_stalled). This reads all groups.
     pub(crate) fn has_server_for_each_group(&self) -> bool {
         self.assignments
             .values()
             .all(|assignment| self.has_unstalled_candidate(assignment))
     }
 
-    /// Whether a group has a candidate that is not stalled.
+    /// Whether a group has a voting replica on a node that is up and not
+    /// [stalled](NodeHealth::is_stalled). Unlike
+    /// [`has_serving_candidate`](Self::has_serving_candidate), this also counts a node that is only
+    /// suspected of a stall, or whose clock is slow.
     pub(crate) fn has_unstalled_candidate(&self, assignment: &Assignment) -> bool {
         candidates(assignment, &self.topology)
             .filter_map(|name| self.topology.id_of(name))
             .any(|id| !self.health.is_stalled(id))
     }
 
-    /// Whether a group has a candidate that [would serve](NodeHealth::can_serve) a new lease.
+    /// Whether a group has a voting replica on a node that is up and [would
+    /// serve](NodeHealth::can_serve) a new lease.
     pub(crate) fn has_serving_candidate(&self, assignment: &Assignment) -> bool {
         eligible_holders(assignment, self).any(|(_, id)| self.health.can_serve(id))
     }
 
+    /// Replaces the set of nodes that are up, for example after a crash was detected. Returns
+    /// whether all leases must be checked again.
     pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {
         let old = std::mem::replace(&mut self.up, up);
         let time = step.cluster_time();
@@ -84,18 +109,22 @@ impl Roster {
         self.update_eligible(step)
     }
 
+    /// Records that a node has reported its service (the program that answers requests under its
+    /// leases) as down, or as up again. Returns whether all leases must be checked again.
     pub(crate) fn set_service_down(
         &mut self,
         id: NodeId,
         is_down: bool,
         step: &mut Step<'_>,
     ) -> bool {
+        // The message can come from a node that does not count as up, whose health is not tracked.
+        // The test `leases_leave_a_node_while_its_service_is_down` reaches this.
         let Some(node) = self.up.name_of(id).cloned() else {
             return false;
         };
         self.health.set_service_down(id, is_down);
         if !is_down {
-            self.health.record_interruption(node.clone(), step.now);
+            self.health.back_off_moves_to(node.clone(), step.now);
         }
         step.recorder
             .outages
@@ -105,7 +134,8 @@ impl Roster {
         true
     }
 
-    /// Judges the clock of a node by its report.
+    /// Compares the timestamps in a node's report with the driver's clock, and records whether the
+    /// node's clock is right or wrong. Returns whether all leases must be checked again.
     pub(crate) fn check_clock(&mut self, report: &NodeReport, step: &mut Step<'_>) -> bool {
         match clock_error(report, step.physical, step.timings.max_skew) {
             Some(ahead) => self.on_wrong_clock(report.node, ahead, step),
@@ -117,6 +147,8 @@ impl Roster {
         }
     }
 
+    /// Records that a message has shown a node's clock to be off by more than the maximum skew.
+    /// `ahead` is negative for a slow clock. Returns whether all leases must be checked again.
     pub(crate) fn on_wrong_clock(
         &mut self,
         id: NodeId,
@@ -138,11 +170,15 @@ impl Roster {
         if is_new {
             step.emit(DriverEvent::WrongClock { node, ahead });
         }
-        // A stalled holder keeps its leases if no other candidate can serve.
+        // A holder that is stalled (up, but not serving) keeps its leases if no other replica can
+        // serve. This node may have been the last one that could, so the leases must be checked
+        // again even if the topology is unchanged. See the test
+        // `holder_whose_service_is_down_keeps_its_lease_when_all_other_clocks_become_slow`.
         self.update_eligible(step) || (is_new && self.health.has_stalled_nodes())
     }
 
-    /// Forgets the clocks that have not been wrong for some time.
+    /// Lets nodes get leases again whose clocks have not been wrong for some time. Call it at each
+    /// tick. Returns whether all leases must be checked again.
     pub(crate) fn expire_wrong_clocks(&mut self, step: &mut Step<'_>) -> bool {
         let corrected = self.health.expire(step.now, &step.timings);
         if corrected.is_empty() {
@@ -154,7 +190,9 @@ impl Roster {
         self.update_eligible(step) || self.health.has_stalled_nodes()
     }
 
-    /// Finds the nodes that have stalled or resumed. Only the active driver reports them.
+    /// Finds the nodes that have stalled (they are up, but don't serve) or have recovered from a
+    /// stall. Only the active driver emits events for them. Call it at each tick. Returns whether
+    /// all leases must be checked again.
     pub(crate) fn update_stalled(&mut self, is_active: bool, step: &mut Step<'_>) -> bool {
         if !step.rules.tracks_node_health {
             return false;
@@ -176,10 +214,15 @@ impl Roster {
                 _ => {}
             }
         }
-        changed.iter().any(|(_, was_stalled)| *was_stalled)
-            || (!changed.is_empty() && self.health.has_stalled_nodes())
+        let has_any_recovered = changed.iter().any(|(_, was_stalled)| *was_stalled);
+        // A stalled holder keeps its leases only while no other replica can serve. So while any
+        // node is stalled, a change in the health of any other node can affect which leases are
+        // renewed.
+        has_any_recovered || (!changed.is_empty() && self.health.has_stalled_nodes())
     }
 
+    /// Sets `topology` to the nodes that are up, without those whose clock is fast. Returns whether
+    /// that has changed it.
     fn update_eligible(&mut self, step: &Step<'_>) -> bool {
         let mut eligible = self.up.clone();
         self.health.remove_fast_clocks(&mut eligible, &step.timings);
@@ -187,8 +230,9 @@ impl Roster {
     }
 }
 
-/// The nodes that may hold the lease of a group: the voters of the stable assignment that are up.
-/// If there are none, those of the pending assignment.
+/// The nodes that may hold the lease of a group: those that are up and have a voting replica of it.
+/// While the group's replicas are being moved, the old ones are `stable` and the new ones are
+/// `pending`. The new ones count only if none of the old ones is up.
 pub(crate) fn candidates<'a>(
     assignment: &'a Assignment,
     topology: &'a Topology,
@@ -215,13 +259,15 @@ fn is_voter_up(replica: &AssignedReplica, topology: &Topology) -> bool {
     replica.is_voter && topology.id_of(&replica.name).is_some()
 }
 
-/// Whether a node that is up is one of the [`candidates`].
+/// Whether a node has a voting replica that makes it one of the [`candidates`] for a group's lease.
+/// The caller must know that the node is up, because that is not checked.
 pub(crate) fn is_candidate(name: &str, assignment: &Assignment, topology: &Topology) -> bool {
     candidate_replicas(assignment, topology)
         .any(|replica| replica.is_voter && *replica.name == *name)
 }
 
-/// The [`candidates`] without a wrong clock.
+/// The nodes that may get a new lease of a group: those that are up, have a voting replica of it,
+/// and whose clock is not wrong.
 pub(crate) fn eligible_holders<'a>(
     assignment: &'a Assignment,
     roster: &'a Roster,

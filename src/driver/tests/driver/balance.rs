@@ -1,4 +1,6 @@
-//! Load balancing: which leases move, how many at a time, and which stay.
+//! Tests balancing by load. The nodes report the cost of each of their leases for a *window* of 10
+//! s, and the tests check which leases the driver moves, how many at a time, and which stay. A
+//! lease that has begun to move can be recognised by its denial.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +24,8 @@ fn with_young_leases(partitions: i64) -> Harness {
     Harness::with_leases_and_config(partitions, config)
 }
 
-/// Leases that are old enough to move.
+/// A driver that balances by load, and whose leases are 60 s old. That is the cooldown: balancing
+/// moves no lease that is younger.
 fn with_movable_leases(partitions: i64) -> Harness {
     let mut harness = with_young_leases(partitions);
     advance(&mut harness, ms(60_000));
@@ -34,7 +37,8 @@ fn window(harness: &Harness) -> u64 {
     window_at(START + harness.time)
 }
 
-/// Sends the load report of a node: the cost of each of its leases in a window.
+/// Sends the driver the load report of node `number`. Load is measured in periods of 10 s, and
+/// `window` is the number of the period. `cost` gives the load of each lease that the node holds.
 fn report(harness: &mut Harness, number: u64, window: u64, cost: impl Fn(&Lease) -> u64) {
     let node = node(number);
     let leases = harness.leases();
@@ -54,7 +58,8 @@ fn report_all(harness: &mut Harness, cost: impl Fn(&Lease) -> u64) {
     (1..=3).for_each(|number| report(harness, number, window, &cost));
 }
 
-/// Lets time pass while the nodes report that they serve, and the successors get ready.
+/// Lets time pass. At each tick, all nodes report valid leases, and each node that was sent Prepare
+/// for a handover answers Ready.
 fn advance(harness: &mut Harness, duration: Duration) {
     for _ in 0..duration.millis() / TICK.millis() {
         for number in 1..=3 {
@@ -70,7 +75,8 @@ fn denied(harness: &Harness) -> Vec<Lease> {
     leases.filter(|lease| !lease.prolongable).collect()
 }
 
-/// Leases of node1 have five times the load of others.
+/// A cost function that makes each lease of node1 five times as expensive as those of the other
+/// nodes.
 fn hot_node1(lease: &Lease) -> u64 {
     if &*lease.holder_name == "node1" {
         500
@@ -199,7 +205,8 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
     report(&mut harness, 3, now, hot_node1);
     advance(&mut harness, ms(3_000));
     assert_eq!(denied(&harness), vec![]);
-    // Node 2 has left.
+    // 10 s later, node 2 sends a new load report although it has left the topology. The driver must
+    // ignore that report, so all leases that move must go to node 3.
     advance(&mut harness, ms(10_000));
     harness.input(Input::Topology(Box::new(Topology::new([node(1), node(3)]))));
     report_all(&mut harness, hot_node1);

@@ -1,4 +1,6 @@
-//! Many new groups at once. Each offer takes the driver some time.
+//! Tests the limit on unanswered offers. When about 100,000 groups need a lease at once, the driver
+//! must still renew the existing leases in time, and a silent node must not hold up the leases of
+//! the others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +16,8 @@ fn new_group(partition: u32) -> GroupId {
     format!("table/2/{partition}").parse().unwrap()
 }
 
-/// A driver with 1,000 leases that gets new groups.
+/// A driver with 1,000 published leases that has just learned of a new table with `groups`
+/// partitions.
 fn with_new_groups(groups: u32) -> Harness {
     let mut harness = Harness::with_leases(1_000);
     harness.offers.clear();
@@ -23,7 +26,9 @@ fn with_new_groups(groups: u32) -> Harness {
     harness
 }
 
-/// Runs one tick. All nodes except `silent` accept their offers. Returns the number of offers.
+/// Runs one tick, after which all nodes except `silent` report and accept their offers. Each offer
+/// takes the driver `offer_us` microseconds, so many offers make the next tick late. Returns the
+/// number of offers.
 fn run_tick(harness: &mut Harness, offer_us: u64, silent: Option<NodeId>) -> usize {
     harness.input(Input::Tick);
     let running = (1..=3)

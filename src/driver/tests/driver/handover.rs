@@ -1,4 +1,8 @@
-//! The driver's side of a handover: Prepare, Ready and Done.
+//! Tests the driver's side of a handover. The driver sends the successor Prepare, the successor
+//! answers Ready, and the holder reports Done when it has stopped using its lease.
+//!
+//! The later tests are about *misplaced* leases, whose holder is up but has lost its replica. They
+//! must move in waves, and only to nodes that can serve them.
 
 use std::time::Duration;
 
@@ -9,7 +13,7 @@ use leasehold_format::model::topology::{Assignment, Topology};
 
 use crate::harness::{Harness, START, TICK, at, default_config, group, ms, node, on_all_nodes};
 
-/// Lets time pass while all nodes report.
+/// Lets time pass, while all three nodes report valid leases before each tick.
 fn advance(harness: &mut Harness, duration: Duration) {
     for _ in 0..duration.millis() / TICK.millis() {
         (1..=3).for_each(|number| harness.report(node(number).id, None));
@@ -26,8 +30,8 @@ fn resign(harness: &mut Harness, lease: &Lease) {
     }));
 }
 
-/// A denied lease, 500 ms before its expiration on the driver's clock. Its successor was sent
-/// Prepare.
+/// Returns a driver and its only lease, which the holder has given up and which expires in 500 ms.
+/// The driver has sent Prepare to a successor, which has not answered yet.
 fn denied() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(1);
     let lease = harness.lease(0);
@@ -49,7 +53,8 @@ fn done_and_ready_give_the_successor_the_lease_in_one_write_in_either_order() {
             if is_ready {
                 harness.get_ready();
             } else {
-                // The holder's clock is ahead by the maximum skew.
+                // The holder reports Done 500 ms before the expiration on the driver's clock, as it
+                // would if its own clock were ahead by the maximum skew.
                 harness.report(old.holder_id, Some(old.expiration));
             }
         }
@@ -100,7 +105,8 @@ fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
     }
 }
 
-/// A slow clock changes neither the leases nor the topology.
+/// A node with a slow clock stays in the topology, and no lease changes. The driver must still
+/// notice that this node can't be the successor any more.
 #[test]
 fn a_successor_whose_clock_becomes_slow_is_replaced() {
     let (mut harness, old) = denied();
@@ -154,7 +160,9 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     assert!(harness.driver.holds_no_lease(&holder));
 }
 
-/// With a slow store and many new tables, a write is always pending.
+/// A node is removed from the cluster only when it certainly holds no lease. A pending write could
+/// give it one, but must only delay the removal of the nodes to which it really grants leases.
+/// Otherwise no node could be removed on a slow store, where some write is always pending.
 #[test]
 fn pending_write_delays_only_the_removal_of_the_node_that_gets_a_lease() {
     let mut harness = Harness::new(1).started();
@@ -164,7 +172,8 @@ fn pending_write_delays_only_the_removal_of_the_node_that_gets_a_lease() {
     assert_eq!(unused.count(), 2);
 }
 
-/// 30 leases and waves of 4. The 10 leases of node 1 have just become misplaced.
+/// A driver with 30 leases, of which at most 4 move at a time. Node 1 holds 10 of them, and has
+/// just lost all its replicas.
 fn with_misplaced_leases() -> Harness {
     let mut config = default_config();
     config.limits.wave_moves = 4;
@@ -211,7 +220,8 @@ fn misplaced_leases_of_a_node_that_goes_down_do_not_wait_for_their_wave() {
     assert_eq!(prepared_count(&harness), 10);
 }
 
-/// 12 leases and waves of 2. Node 3 has just got the only replica of each group.
+/// A driver with 12 leases on three nodes, of which at most 2 move at a time. Node 3 has just got
+/// the only replica of each group, so the other two must give up their leases.
 fn with_replicas_moved_to_node_3() -> Harness {
     let mut config = default_config();
     config.limits.wave_moves = 2;
@@ -240,7 +250,9 @@ fn misplaced_leases_stay_until_a_replica_can_take_them() {
         harness.input(Input::Draining([node(1).name].into()));
         let mut misplaced = harness.leases();
         misplaced.retain(|lease| lease.holder_id != node(3).id);
-        // The first wave has missed a renewal by then.
+        // The driver stops renewing the leases of the first wave, to move them to node 3, and after
+        // 3 s they have missed a renewal. Then node 3 fails. These leases now have nowhere to go,
+        // so the driver must resume their renewals.
         advance(&mut harness, ms(3_000));
         harness.input(fault);
         advance(&mut harness, ms(30_000));
@@ -282,7 +294,10 @@ fn batch_that_denies_the_only_due_lease_and_prolongs_another_is_a_renewal() {
     let mut harness = Harness::with_leases(2);
     harness.driver.reconfigure(config);
     advance(&mut harness, ms(2_000));
-    // Lease 0 misses a renewal, and lease 2 is published with a shorter interval.
+    // The last batch of this test must prolong group 0 and deny group 2, while only the lease of
+    // group 2 is close enough to its expiration to need a renewal. So group 2 gets a lease of 5 s,
+    // while the others have leases of 20 s. And group 0 is dropped for a while, so that it misses a
+    // renewal and has to catch up with the common expiration.
     harness.input(Input::Assignments(vec![(group(0), None)]));
     advance(&mut harness, ms(10_000));
     harness.driver.reconfigure(default_config());

@@ -1,4 +1,9 @@
-//! A placement driver with a simulated clock, simulated nodes and a store in memory.
+//! The harness for all tests in this folder: a placement driver with a clock that the test
+//! advances, and a store in memory.
+//!
+//! The store answers each request at once, unless the test holds the requests back to imitate a
+//! slow or faulty store. There are no real nodes. The harness collects the driver's offers, and the
+//! test answers them in the name of a node.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,17 +28,18 @@ use leasehold_metadata::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
 };
 
-/// The tick at which a driver that has started on an empty store grants the first leases, counted
-/// from [`START`]. Before that it becomes active, and waits for lost leases.
+/// The time after [`START`] at which a driver on an empty store grants the first leases. Before
+/// that, it becomes active, and waits until any lease that the store may have lost has expired.
 pub(crate) const FIRST_GRANT: Duration = ms(8_000);
 
-/// The default takeover time.
+/// The default takeover time. A driver that starts on an empty store becomes active after this
+/// time.
 pub(crate) const TAKEOVER: Duration = ms(1_500);
 
 /// Cluster time when a test starts.
 pub(crate) const START: ClusterTime = ClusterTime::from_millis(1_700_000_000_000);
 
-/// The time between two ticks.
+/// The default tick interval, which is also the step by which [`Harness::advance`] moves the clock.
 pub(crate) const TICK: Duration = ms(500);
 
 pub(crate) const fn ms(millis: u64) -> Duration {
@@ -89,7 +95,8 @@ pub(crate) fn at(since_start: Duration) -> HybridTimestamp {
     HybridTimestamp::from_time(START + since_start)
 }
 
-/// Executes the requests of drivers.
+/// A store in memory that checks the conditions of takeovers, heartbeats and batches. A test can
+/// clone it as a backup, and assign the clone back to imitate a restore.
 #[derive(Clone, Default)]
 pub(crate) struct FakeStore {
     pub stored: StoreContents,
@@ -112,13 +119,13 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// Three nodes, `partitions` groups with replicas on all of them, an empty store, and the
-    /// default settings.
+    /// Creates a driver that has not started yet, with an empty store and the default settings. Its
+    /// cluster has three nodes, and `partitions` groups with replicas on all of them.
     pub(crate) fn new(partitions: i64) -> Self {
         Self::with_config(partitions, default_config(), StorageFormat::default())
     }
 
-    /// The cluster of [`new`](Self::new) with other settings.
+    /// Creates a driver like [`new`](Self::new), but with the given settings and storage format.
     pub(crate) fn with_config(
         partitions: i64,
         config: PlacementConfig,
@@ -145,7 +152,7 @@ impl Harness {
         harness
     }
 
-    /// One group, and an open offer for its lease.
+    /// Returns an active driver with one group, whose lease is offered but not accepted yet.
     pub(crate) fn with_offer() -> Self {
         let mut harness = Self::new(1).started();
         harness.advance(TICK);
@@ -157,7 +164,7 @@ impl Harness {
         Self::with_leases_and_config(partitions, default_config())
     }
 
-    /// An active driver with other settings than the default ones that has published the leases of
+    /// Returns an active driver with the settings in `config`, which has published the leases of
     /// `partitions` groups.
     pub(crate) fn with_leases_and_config(partitions: i64, config: PlacementConfig) -> Self {
         let mut harness = Self::with_config(partitions, config, StorageFormat::default()).started();
@@ -178,8 +185,9 @@ impl Harness {
         assert!(self.driver.role().is_active());
     }
 
-    /// Starts the driver on the empty store, and lets its wait for lost leases pass until
-    /// [`FIRST_GRANT`] is the next tick.
+    /// Starts the driver on the empty store, and runs it until the tick before it grants the first
+    /// leases. That takes some time, because a driver that becomes active first waits for leases
+    /// that the store may have lost.
     pub(crate) fn started(mut self) -> Self {
         self.activate();
         while self.time + TICK < FIRST_GRANT {
@@ -200,7 +208,8 @@ impl Harness {
         assert!(self.leases().iter().all(|lease| lease.accepted));
     }
 
-    /// A second driver with a copy of the store.
+    /// Starts a second driver, which becomes a standby. It gets its own copy of the store, so the
+    /// two drivers don't see each other's writes unless the test copies the store again.
     pub(crate) fn standby(&self) -> Self {
         let mut standby = Self::with_config(self.leases().len() as i64, self.config, self.format);
         standby.store = self.store.clone();
@@ -240,8 +249,9 @@ impl Harness {
         self.input(Input::Reply(id, reply));
     }
 
-    /// Lets time pass, with a tick every 500 ms. Nodes report that they have received their open
-    /// offers.
+    /// Lets time pass, with a tick every 500 ms. Before each tick, each node with an entry in
+    /// `self.offers` reports that it has received the offer, so that the driver does not consider
+    /// it unreachable. The nodes don't answer the offers.
     pub(crate) fn advance(&mut self, duration: Duration) {
         for _ in 0..duration.millis() / TICK.millis() {
             self.report_offers();
@@ -249,7 +259,8 @@ impl Harness {
         }
     }
 
-    /// Lets time pass while nodes receive no offers.
+    /// Lets time pass, with a tick every 500 ms, but without any report from the nodes. To the
+    /// driver they seem unreachable.
     pub(crate) fn advance_unreachable(&mut self, duration: Duration) {
         for _ in 0..duration.millis() / TICK.millis() {
             self.time += TICK;
@@ -274,7 +285,6 @@ impl Harness {
         }
     }
 
-    /// Sends the driver a node's answer to an offer.
     pub(crate) fn answer(&mut self, offer: &LeaseGranted, node: NodeId, decision: GrantDecision) {
         let answer = LeaseGrantedResponse {
             group: offer.group,
@@ -286,14 +296,14 @@ impl Harness {
         self.input(Input::Answers(vec![answer]));
     }
 
-    /// All nodes accept their open offers.
+    /// Accepts all offers that the harness has collected, each in the name of its node.
     pub(crate) fn accept_offers(&mut self) {
         for (node, offer) in std::mem::take(&mut self.offers) {
             self.answer(&offer, node, GrantDecision::Accepted);
         }
     }
 
-    /// All nodes answer their open Prepares.
+    /// Lets each node that was asked to prepare for a handover answer that it is ready.
     pub(crate) fn get_ready(&mut self) {
         for (node, Prepare { leases, .. }) in std::mem::take(&mut self.prepares) {
             self.input(Input::Ready(Ready { node, leases }));
@@ -314,7 +324,8 @@ impl Harness {
         self.send_report(node, None, leases);
     }
 
-    /// Sends the driver a report with a Done and with the applied leases.
+    /// Sends the driver a node's report with the `leases` that it has applied. With `done_until`,
+    /// the node also promises never again to use a lease that expires by that time.
     pub(crate) fn send_report(
         &mut self,
         node: NodeId,

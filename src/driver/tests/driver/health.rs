@@ -1,4 +1,7 @@
-//! Nodes with wrong clocks, flapping nodes and unreachable nodes get no new leases.
+//! Tests how the driver treats nodes that are up but unhealthy: their clock is wrong, they keep
+//! leaving and returning (*flapping*), or the driver's messages don't reach them (they are
+//! *stalled*). Such nodes get no new leases if there is a better choice, and some lose the leases
+//! that they have.
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -10,7 +13,8 @@ use leasehold_format::model::topology::{Assignment, Topology};
 
 use crate::harness::{Harness, START, TICK, at, group, ms, node};
 
-/// Sends a report of a node whose clock is ahead by `ahead_ms`.
+/// Sends the driver a report of node `number` with valid leases, and with a clock that is ahead by
+/// `ahead_ms`. A negative value makes the clock slow.
 fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
     let shown =
         HybridTimestamp::from_time(START + harness.time + SignedDuration::from_millis(ahead_ms));
@@ -58,7 +62,9 @@ fn set_topology(harness: &mut Harness, numbers: &[u64]) {
 fn reports_that_cross_the_first_renewal_after_a_gap_stall_no_node() {
     let is_stalled = |event: &DriverEvent| matches!(event, DriverEvent::Stalled(_));
     let mut harness = Harness::with_leases(30);
-    // The leases that were just published have 2.5 s to reach the nodes.
+    // Node 1 keeps reporting that it has no leases. The driver calls a node *stalled* if renewals
+    // don't reach it. The leases were just published and are allowed 2.5 s to arrive, so node 1
+    // must not be stalled after 2 s, but must be after another 3 s.
     for (milliseconds, expected) in [(2_000, false), (3_000, true)] {
         for _ in 0..milliseconds / 500 {
             harness.input(Input::NodeReport(NodeReport {
@@ -128,7 +134,9 @@ fn single_report_of_a_fast_clock_costs_no_lease() {
     let mut harness = Harness::with_leases(30);
     let before = harness.leases().iter().map(|lease| lease.start).max();
     for _ in 0..4 {
-        // A report looks like this when the driver was busy and read its clock too early.
+        // Node 1 seems 3 s ahead in one report out of five, which must not cost it any lease. Even
+        // a correct clock can seem ahead, if the driver was busy between reading its own clock and
+        // handling the report.
         run_seconds(&mut harness, 1, 3_000);
         run_seconds(&mut harness, 4, 0);
     }
@@ -233,7 +241,9 @@ fn flapping_node_is_the_last_choice_until_it_is_stable() {
 fn offer_to_an_unreachable_node_moves_to_another_after_5_seconds() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
-    // Only the nodes of these offers send reports.
+    // `harness.advance` sends reports only for the nodes that `harness.offers` lists. Replacing the
+    // node in that list makes the other node report, while the node that really got the offer stays
+    // silent.
     let other = (1..=3).map(node).find(|other| other.id != before.holder_id);
     harness.offers[0].0 = other.unwrap().id;
     let mut advance = |ticks| {

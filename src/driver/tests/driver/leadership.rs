@@ -1,4 +1,5 @@
-//! Exactly one driver is active: takeovers, conflicts and heartbeats.
+//! Tests how a driver becomes active and how it is replaced: when a standby takes over, which
+//! heartbeats prevent that, and that only one driver at a time can write leases.
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input};
@@ -79,8 +80,10 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
 
 #[test]
 fn driver_whose_clock_is_behind_the_stored_leases_does_not_become_active() {
-    // By how many milliseconds the last renewal is ahead when the driver sends its read, and how
-    // long the reply takes.
+    // In each case, a driver takes over and reads the leases. When it sends that read, its clock is
+    // `ahead` milliseconds behind the time of the last stored renewal. The reply takes `delay`
+    // milliseconds. The driver must only become active if `ahead` is at most the maximum skew of
+    // 500 ms.
     for (config, ahead, delay, role) in [
         (default_config(), 500, 0, Role::Active),
         (default_config(), 501, 0, Role::Standby),

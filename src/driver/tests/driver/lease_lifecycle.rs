@@ -1,4 +1,6 @@
-//! The life of a lease: granted, accepted, published, prolonged, denied, expired, removed.
+//! Follows a lease through its life on a driver with a working store: it is granted, accepted,
+//! published and renewed, and then is denied, expires or is removed. The tests check at which tick
+//! each step happens, also after the holder has left or restarted.
 
 use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::{GrantDecision, StopProlongation};
@@ -10,7 +12,7 @@ use crate::harness::{
     single_driver_config,
 };
 
-/// A format in which a test writes both snapshots and deltas.
+/// Storage settings with so few deltas between snapshots that a short test writes both kinds.
 fn frequent_snapshots() -> StorageFormat {
     StorageFormat {
         snapshot_every: 3,
@@ -67,7 +69,9 @@ fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
     assert!(harness.lease(0).accepted && !harness.lease(1).accepted);
 }
 
-/// A driver with standbys first waits for lost leases. `lost_leases.rs` tests that.
+/// The driver in this test has no standbys. With standbys, it could have been replaced during its
+/// pause, and would wait for the other driver's leases to expire before it publishes any.
+/// `lost_leases.rs` tests that case.
 #[test]
 fn lease_accepted_after_a_driver_pause_is_published_at_the_next_tick() {
     let mut harness =
@@ -208,7 +212,8 @@ fn groups_without_candidates_are_counted_and_lose_their_leases() {
 
 #[test]
 fn leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders() {
-    // A driver with standbys first waits for lost leases, because one of them may have been active.
+    // If there are standbys, one of them may have been active during the pause. The driver then
+    // waits 6.5 s for leases that it does not know, before it grants new ones.
     for (config, wait_ms) in [(single_driver_config(), 0), (default_config(), 6_500)] {
         let mut harness = Harness::with_leases_and_config(3, config);
         let before = harness.leases();

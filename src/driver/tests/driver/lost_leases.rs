@@ -1,5 +1,10 @@
-//! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does
-//! not know.
+//! Tests that a driver publishes no lease while nodes may hold leases that the store has lost, and
+//! that it waits no longer than necessary. The rules are in `ledger/lost.rs`.
+//!
+//! A driver waits after it has become active, after it has found that the store has lost writes,
+//! and after an *acknowledgement gap*, in which the store has acknowledged none of its writes for
+//! the takeover time. These tests mostly make such a gap by pausing the driver. A node *confirms* a
+//! batch by reporting that it has applied it, which can end the wait after a short gap early.
 
 use std::time::Duration;
 
@@ -16,16 +21,18 @@ use crate::harness::{
     Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, single_driver_config,
 };
 
-/// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more
-/// time than this has passed.
+/// The lease interval plus twice the maximum skew. When more than this time has passed, a lease
+/// that the store has lost has expired on every clock.
 const EXPIRY: Duration = ms(6_000);
 
-/// The first tick after [`EXPIRY`].
+/// How long a driver holds back new leases when the store may have lost some, unless reports of the
+/// nodes let it stop earlier. It publishes again at the first tick after [`EXPIRY`].
 const WHOLE_WAIT: Duration = EXPIRY.saturating_add(TICK);
 
 const ALL_NODES: &[u64] = &[1, 2, 3];
 
-/// What a node reports when it has applied the last stored batch.
+/// The report of a node that has applied the last stored batch, and holds no lease that the store
+/// has lost.
 fn applied_leases(harness: &Harness) -> AppliedLeases {
     let last = harness.store.writes.last();
     AppliedLeases {
@@ -35,8 +42,8 @@ fn applied_leases(harness: &Harness) -> AppliedLeases {
     }
 }
 
-/// Runs one tick. All nodes then accept their offers and report. Only the `confirming` ones name
-/// the last batch.
+/// Runs one tick, after which all nodes accept their offers and send a report. Only the nodes whose
+/// numbers are in `confirming` report that they have applied the last stored batch.
 fn run_tick(harness: &mut Harness, confirming: &[u64]) {
     harness.advance_unreachable(TICK);
     harness.accept_offers();
@@ -56,7 +63,8 @@ fn is_published(harness: &Harness, partition: i64) -> bool {
         .is_some_and(|row| row.is_accepted())
 }
 
-/// Runs ticks until a group has an accepted lease. Returns the time that this took.
+/// Runs ticks until `partition` has an accepted lease, and returns how long that took. At each
+/// tick, the nodes in `confirming` report that they have applied the last stored batch.
 fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]) -> Duration {
     let since = harness.time;
     while !is_published(harness, partition) {
@@ -66,7 +74,7 @@ fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]
     harness.time - since
 }
 
-/// A standby that has just become active.
+/// Starts a standby on the store of `first`, and runs it until it has taken over.
 fn take_over(first: &Harness) -> Harness {
     let mut second = first.standby();
     second.advance(ms(1_500));
@@ -74,8 +82,12 @@ fn take_over(first: &Harness) -> Harness {
     second
 }
 
-/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. The
-/// lease of group 0 was denied before the pause, and has just expired. Returns that lease too.
+/// Returns a driver that has just been paused for the takeover time, and the lease of group 0. Each
+/// node holds one lease. That of group 0 was denied before the pause and has expired during it, so
+/// the group needs a new lease.
+///
+/// A standby could have taken over and prolonged the old lease during the pause, so the driver must
+/// delay the new one.
 fn after_short_pause() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(3);
     let old = deny_lease(&mut harness, 0);
@@ -86,7 +98,9 @@ fn after_short_pause() -> (Harness, Lease) {
     (harness, old)
 }
 
-/// Runs a tick that comes the takeover time after the previous one.
+/// Pauses the driver, so that its next tick comes the takeover time after the previous one, and
+/// runs that tick. The nodes whose numbers are in `confirming` then report that they have applied
+/// the last stored batch.
 fn pause(harness: &mut Harness, confirming: &[u64]) {
     harness.time += ms(1_000);
     run_tick(harness, confirming);
@@ -103,7 +117,7 @@ fn deny_lease(harness: &mut Harness, partition: i64) -> Lease {
     lease
 }
 
-/// The nodes that don't hold a lease.
+/// The numbers of all nodes except the holder of `lease`.
 fn other_nodes(lease: &Lease) -> Vec<u64> {
     let is_other = |number: &u64| node(*number).id != lease.holder_id;
     ALL_NODES.iter().copied().filter(is_other).collect()
@@ -205,7 +219,9 @@ fn longer_leases_of_another_driver_or_an_earlier_generation_prolong_the_wait() {
     harness.activate();
     assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(21_500));
 
-    // The maximum skew of an earlier generation may have been a quarter of its lease interval.
+    // Here the leases of 20 s are from an earlier generation. The driver does not know that
+    // generation's maximum skew, and assumes a quarter of the 20 s. So it waits 5 s longer than
+    // above.
     let mut config = default_config();
     config.earlier_lease = Some(ms(20_000));
     let mut harness = Harness::with_config(1, config, StorageFormat::default());
@@ -264,8 +280,10 @@ fn gap_counts_a_little_before_the_takeover_time_because_clocks_drift() {
     }
 }
 
-/// A reply from before a restore can arrive while the store is offline. It must not make the
-/// restore look shorter.
+/// The store can commit a write and then go offline for a restore, while the reply is still on its
+/// way. So the driver must count an acknowledgement gap from the sending of its last stored write,
+/// and not from the arrival of the reply. Otherwise the gap would seem too short for another driver
+/// to have published leases, and the driver would begin no new term.
 #[test]
 fn long_gap_counts_from_the_sending_of_the_last_stored_write() {
     let term_of = |harness: &Harness| harness.driver.stored_leases().unwrap().0;
@@ -318,7 +336,13 @@ fn short_pause_does_not_delay_a_new_table() {
     assert_eq!(run_until_published(&mut harness, 3, &[]), ms(500));
 }
 
-/// A restore in that pause can erase the takeover, and a late copy can store it again.
+/// After a takeover, a driver holds back all new leases for 6.5 s, in case the store has lost some.
+/// A pause of the driver during that time must restart these 6.5 s, although such a short pause
+/// normally only delays the replacement of existing leases.
+///
+/// The reason is that a restore during the pause can have erased the takeover, so that the previous
+/// driver was active again. A late copy of the takeover can then have been stored, which hides all
+/// this.
 #[test]
 fn short_pause_restarts_the_wait_after_a_takeover() {
     let mut harness = take_over(&Harness::with_leases(3));
@@ -333,7 +357,10 @@ fn short_pause_restarts_the_wait_after_a_takeover() {
 #[test]
 fn only_an_own_batch_that_is_later_than_all_lost_ones_counts_as_a_confirmation() {
     let (mut harness, old) = after_short_pause();
-    // This grant is written after the pause, but a lost batch can be later by the maximum skew.
+    // The new group makes the driver write a batch just after its pause. Another driver could have
+    // written a batch during the pause, with a timestamp that is later by up to the maximum skew,
+    // and the store could have lost it. A holder would still apply that lost batch after this one.
+    // So its report of this batch must not end the delay of the new lease.
     harness.create_groups(4..5);
     run_tick(&mut harness, &[]);
     let too_early = applied_leases(&harness).batch_time;

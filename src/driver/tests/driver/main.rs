@@ -1,5 +1,6 @@
-//! Unit tests of the lease protocol: a test passes inputs to a placement driver or a replica, and
-//! checks the outputs.
+//! Tests of the placement driver alone, without a network or real nodes. Each test passes inputs to
+//! the driver, plays the nodes and the store itself, and checks the outputs. Begin with
+//! `harness.rs`, and then read `lease_lifecycle.rs`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 #![allow(

@@ -1,4 +1,6 @@
-//! Negotiations between the driver and the candidates of a group.
+//! Tests what the driver does between granting a lease and publishing it: it repeats the offer
+//! until the node answers, follows a redirect to another node, and replaces an offer that can't
+//! succeed.
 
 use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::GrantDecision;
@@ -41,6 +43,7 @@ fn redirect_to_a_node_that_is_no_candidate_forces_the_first_node() {
     harness.advance(TICK);
     let (next, second) = harness.offers.last().unwrap().clone();
     assert_eq!(next, holder, "the named leader is no candidate");
+    // A forced offer tells the node to accept although it does not lead the group's replicas.
     assert!(second.force);
 }
 
@@ -88,6 +91,7 @@ fn negotiation_is_cancelled_when_the_candidate_leaves() {
 fn unanswered_offer_is_replaced_at_its_expiration() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
+    // An offer is valid for 120 s, so this is the last tick before it expires.
     harness.advance(ms(119_500));
     assert_eq!(harness.lease(0), before);
     harness.advance(TICK);

@@ -1,4 +1,5 @@
-//! What drivers conclude from a fault of the store after it has ended.
+//! Tests how drivers behave just after a fault of the store. The active driver must notice a
+//! restore quickly, and a fault that has ended must not cause a needless takeover.
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input};
@@ -20,7 +21,8 @@ fn revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal() {
     assert!(harness.events.iter().any(is_loss), "{:?}", harness.events);
 }
 
-/// Lets ticks pass at which the active driver reports a slow store.
+/// Runs ticks of a standby. Before each one, the standby gets reports from all nodes, and sees a
+/// heartbeat in which the active driver says that the store is too slow for it.
 fn observe_slow_driver(standby: &mut Harness, ticks: u32) {
     for _ in 0..ticks {
         for number in 1..=3 {
@@ -73,7 +75,9 @@ fn refuse_batches(harness: &mut Harness, ticks: u32) {
 #[test]
 fn withheld_heartbeats_do_not_count_as_lost_replies() {
     let mut harness = Harness::with_leases(1);
-    // Two gaps are tolerated. The withheld heartbeats would be the third.
+    // A driver reports a slow store after three acknowledgement gaps in close succession. This loop
+    // makes two. Then the store refuses batches for so long that the driver stops its heartbeats on
+    // purpose. That silence must not count as the third gap.
     for _ in 0..2 {
         refuse_batches(&mut harness, 6);
         harness.time += ms(2_000);

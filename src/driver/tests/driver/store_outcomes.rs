@@ -1,5 +1,6 @@
-//! How the driver handles each outcome of a store request: success, conflict, unknown, unavailable,
-//! unreadable.
+//! Tests how the driver handles each outcome of a store request: success, a conflict, an unknown
+//! outcome, a refusal and unreadable data. Most tests hold back the driver's write, and then give
+//! it the reply themselves.
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_format::codec::Format;
@@ -9,14 +10,16 @@ use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest}
 
 use crate::harness::{FIRST_GRANT, Harness, TICK, at, group, ms};
 
-/// Returns the held batch write. Later requests are executed.
+/// Returns the batch write among the requests that the harness has held back, and drops the others.
+/// From now on, the harness executes requests at once again.
 fn take_held_write(harness: &mut Harness) -> (u64, StoreRequest) {
     let held = harness.held_requests.take().unwrap();
     let is_write = |(_, request): &(u64, StoreRequest)| matches!(request, StoreRequest::Write(_));
     held.into_iter().find(is_write).expect("a write")
 }
 
-/// A driver that has granted the leases of `partitions` groups. The batch write is held.
+/// Returns a driver that has just granted the leases of `partitions` groups, and the id and the
+/// request of that write. The store has not seen the write yet.
 fn with_held_write(partitions: i64) -> (Harness, u64, StoreRequest) {
     let mut harness = Harness::new(partitions).started();
     harness.held_requests = Some(Vec::new());
@@ -46,7 +49,8 @@ fn write_without_a_reply_is_repeated_and_no_other_write_starts() {
     assert_eq!(writes.len(), 3, "with an increasing back-off");
     let (id, _) = writes[0];
     assert!(writes.iter().all(|(other, _)| *other == id));
-    // All copies arrive. One is stored, and its reply counts.
+    // All three copies reach the store. Only the first is stored, and the driver ignores the
+    // conflicts of the other two.
     let before = harness.store.writes.len();
     for (id, request) in writes {
         harness.execute(id, request);
@@ -107,7 +111,8 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
             .filter(|(request_id, _)| *request_id == id)
             .count()
     };
-    // The back-off has grown to 2 s.
+    // The driver repeats an unanswered write with growing pauses. After 1.5 s the pause has grown
+    // to 2 s, so any copy that is sent sooner below is a reaction to the reply `Unknown`.
     harness.advance(ms(1500));
     take_copies(&mut harness);
     for copies in [1, 0, 0] {
@@ -180,7 +185,9 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
     }
     assert!((15..=40).contains(&attempts), "{attempts}");
     harness.held_requests = None;
-    // The next attempt is at most two ticks away, and the wait for lost leases follows it.
+    // The store works again, and the driver's next attempt to write is at most two ticks away. But
+    // the store has failed for so long that a standby could have taken over. So the driver waits
+    // another 6.5 s for that driver's leases to expire, before it grants a new one.
     harness.advance(ms(1_000 + 6_500));
     assert!(
         harness.lease(0).expiration > at(harness.time),
@@ -188,7 +195,8 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
     );
 }
 
-/// Starts a driver whose first `reads` of the store return unreadable data.
+/// Starts a driver, and answers its reads of the store with unreadable data, `reads` times. Later
+/// reads succeed.
 fn with_unreadable_store(reads: usize) -> Harness {
     let mut harness = Harness::new(1);
     harness.held_requests = Some(Vec::new());

@@ -1,4 +1,6 @@
-//! [`Tls`] with rustls.
+//! [`Tls`] in a build with the Cargo feature `tls`. It turns the PEM files of a process into rustls
+//! configurations for its server and its clients, reloads them when the files change, and warns
+//! before a certificate expires.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +35,8 @@ use crate::clock::certificate_clock;
 use crate::reload::{CredentialsError, Reloaded};
 use crate::tls::types::{CertificateValidity, ClientCertificate, Stream, TlsError, TlsFiles};
 
-/// The log warns in the last fifth of a certificate's lifetime, but at most for this time.
+/// The log warns of a certificate during the last fifth of its lifetime, but no earlier than this
+/// before it expires.
 const MAX_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Time between two warnings about the same certificate.
@@ -96,8 +99,9 @@ impl Tls {
             .map_or(Vec::new(), |configs| configs.validities.clone())
     }
 
-    /// For a client of the server that has the same files. It works at any address, also at a
-    /// loopback address that the certificate does not name.
+    /// Returns the settings for a client of a server that uses the same certificate files as this
+    /// process. The client expects a name from that certificate instead of the URL's host, so it
+    /// also works at an address that the certificate does not name, such as a loopback address.
     pub fn for_own_server(mut self) -> Self {
         self.server_name = self.configs().and_then(|configs| configs.own_name.clone());
         self
@@ -143,7 +147,7 @@ impl Tls {
     }
 }
 
-/// What is made of one version of the files.
+/// The rustls configurations that were built from the present contents of the PEM files.
 #[derive(Debug)]
 struct Configs {
     client: Arc<ClientConfig>,
@@ -154,7 +158,8 @@ struct Configs {
 }
 
 impl Configs {
-    /// `contents` are those of the authorities, the certificate and the key.
+    /// Builds the configurations. `contents` has the bytes of the files in this order: the trusted
+    /// authorities, then the certificate and its key, if there are any.
     fn parse(
         files: &TlsFiles,
         contents: &[Vec<u8>],
@@ -163,7 +168,8 @@ impl Configs {
         let ca_file = &files.trusted_ca;
         let mut roots = RootCertStore::empty();
         let authorities = parse_pem(ca_file, contents.first(), "certificate")?;
-        // During a rotation the file also has the old authority.
+        // Only the authority that expires last counts for the warnings. While an authority is being
+        // replaced, the file also has the old one, whose expiry does no harm.
         let newest = authorities
             .iter()
             .filter_map(|certificate| validity(ca_file, certificate))

@@ -35,18 +35,18 @@ pub struct ClientCertificate {
     pub names: Vec<String>,
     /// The organizations (`O`) of its subject.
     pub organizations: Vec<String>,
-    /// The earliest expiry of it and the other certificates of its chain.
+    /// When the first certificate of the client's chain expires.
     pub expires_at: Option<WallTime>,
 }
 
 /// When the certificates of a file are valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateValidity {
-    /// The file.
+    /// The PEM file that has the certificates.
     pub file: PathBuf,
-    /// The begin.
+    /// The time from which the certificates are valid.
     pub from: WallTime,
-    /// The expiry.
+    /// The time at which the certificates expire.
     pub until: WallTime,
 }
 

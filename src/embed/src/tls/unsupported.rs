@@ -14,7 +14,7 @@ pub type Connector = HttpConnector;
 pub struct Tls(());
 
 impl Tls {
-    /// Would read the files.
+    /// Fails without reading the files.
     ///
     /// # Errors
     /// Always, because this build does not have the feature `tls`.

@@ -1,6 +1,8 @@
-//! Fields of messages as plain records (protocol version 0) and as columns (version 1).
+//! Helpers that write and read the fields of messages, such as names, ids and timestamps.
 //!
-//! In records numbers are little-endian, and a text follows its length, 16 bits.
+//! A message about many leases has one *row* for each. Protocol version 0 writes the rows one after
+//! another, and this file calls such an encoded row a *record*. In it, numbers are little-endian,
+//! and a text follows its 16-bit length. Later versions write one column for each field.
 
 use std::collections::BTreeMap;
 
@@ -171,7 +173,8 @@ fn check_flags(flags: u8, known: u8, offset: usize) -> Result<u8, DecodeError> {
     }
 }
 
-/// Reads records until the end of the bytes.
+/// Reads the rows of a message of protocol version 0, by calling `read_record` until no bytes are
+/// left.
 pub(crate) fn read_records<T>(
     bytes: &[u8],
     mut read_record: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
@@ -188,8 +191,8 @@ pub(crate) fn read_records<T>(
 /// number of rows. No bytes are written if there are no rows.
 pub(crate) struct ColumnWriter {
     bits: BitWriter,
-    /// Physical part of the first timestamp of the previous column. The next column is relative to
-    /// it.
+    /// The physical part of the first timestamp in the previous column of timestamps, or 0. The
+    /// next such column stores its differences from this time, which are small.
     base_time: i64,
 }
 
@@ -212,7 +215,8 @@ impl ColumnWriter {
         self
     }
 
-    /// Writes a column of physical parts, then one of logical parts.
+    /// Writes timestamps as two columns: their physical parts relative to `base_time`, then their
+    /// logical parts.
     pub(crate) fn times(mut self, values: impl Iterator<Item = HybridTimestamp>) -> Self {
         let values: Vec<HybridTimestamp> = values.collect();
         let base_time = self.base_time;
@@ -222,7 +226,8 @@ impl ColumnWriter {
         self
     }
 
-    /// Writes a column with 1 for each missing timestamp, then the others.
+    /// Writes a column that has 1 for each `None` and 0 otherwise, followed by the timestamps that
+    /// are present.
     pub(crate) fn optional_times(
         mut self,
         values: impl Iterator<Item = Option<HybridTimestamp>>,
@@ -250,7 +255,8 @@ impl ColumnWriter {
         self
     }
 
-    /// Gives the bytes back to the buffer of [`new`](Self::new).
+    /// Ends the bit stream and moves all bytes to `out`, which must be the buffer that
+    /// [`new`](Self::new) has taken them from.
     pub(crate) fn finish(self, out: &mut Vec<u8>) {
         *out = self.bits.finish();
     }

@@ -23,16 +23,17 @@ use crate::packet::{Version, VersionRange};
 /// Maximum length of the reason in a `Close` message; the rest is ignored.
 const MAX_REASON_CHARS: usize = 500;
 
-/// Stands for an offset between clocks that is not known.
+/// The encoding of `None` in [`HeartbeatStatus::ahead_of_cluster`].
 const NO_OFFSET: i64 = i64::MIN;
 
-/// Size of a [`HeartbeatStatus`] up to its `done_until`.
+/// The size of an encoded [`HeartbeatStatus`] up to and including `done_until`. A shorter status
+/// does not have that optional field.
 const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
 
-/// The third field of a [`Heartbeat`]. A reader ignores it.
+/// The value of the unused third field of an encoded [`Heartbeat`]. A reader skips that field.
 const RESERVED: u64 = 0;
 
-/// Flag of a [`HeartbeatStatus`].
+/// The bit for `is_service_down` in the flags at the end of an encoded [`HeartbeatStatus`].
 const SERVICE_DOWN: u64 = 1;
 
 /// The first message of a node.
@@ -40,19 +41,22 @@ const SERVICE_DOWN: u64 = 1;
 pub struct Hello {
     /// Name and id of the node.
     pub node: Incarnation,
-    /// Name of the machine on which it runs.
+    /// Name of the machine on which the node runs. If the driver has the same one, packets are not
+    /// compressed.
     pub host: String,
-    /// Protocol versions that it supports.
+    /// Protocol versions that the node supports.
     pub versions: VersionRange,
-    /// The cluster that it follows, if it has one yet.
+    /// The cluster that the node follows, if it has one yet.
     pub cluster: Option<ClusterIdentity>,
-    /// Time since its start.
+    /// How long the node's process has been running. From this, a driver finds out which of two
+    /// processes with the same name is newer.
     pub age: Duration,
-    /// `HOST:PORT` of its HTTP server, if it has one.
+    /// `HOST:PORT` of the node's HTTP server, if it has one.
     pub address: Option<String>,
-    /// Where clients reach its service.
+    /// The address at which clients reach the service that this node holds leases for, if one is
+    /// configured.
     pub service_address: Option<String>,
-    /// Its availability zone, if it has one.
+    /// The node's availability zone, if it has one.
     pub availability_zone: Option<AvailabilityZone>,
 }
 
@@ -103,7 +107,8 @@ impl Hello {
     }
 }
 
-/// Reads an appended text. An empty one is none.
+/// Reads one of the optional texts at the end of a [`Hello`]. Returns `None` if the message ends
+/// before it, or if the text is empty.
 fn read_appended(
     reader: &mut Reader<'_>,
     field: &'static str,
@@ -200,33 +205,35 @@ pub struct Heartbeat {
 /// What a node sends to each driver with its heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeartbeatStatus {
-    /// Time of sending on the node's clock. `None` if the driver's replies take too long for the
-    /// node to serve.
+    /// Time of sending on the node's clock. `None` if the driver's replies take so long that the
+    /// node can't estimate the cluster time well enough to serve.
     pub sent: Option<HybridTimestamp>,
-    /// As in [`NodeReport`].
+    /// The latest time of a driver's clock that the node has seen in an offer or a stored batch.
     pub last_driver_time: Option<HybridTimestamp>,
-    /// As in [`NodeReport`].
+    /// When the latest offer that has reached the node was sent, on the driver's clock.
     pub last_offer_time: Option<HybridTimestamp>,
     /// The leases that the node has applied.
     pub leases: AppliedLeases,
     /// Number of groups that the node serves.
     pub served: u64,
-    /// The driver's clock minus that of the node's machine. Of all possible values, the nearest
-    /// to 0.
+    /// How far the driver's clock is ahead of the wall clock of the node's machine. The node can
+    /// only measure a range for this offset, and reports the value in it that is nearest to 0.
     pub ahead_of_machine: SignedDuration,
-    /// The driver's clock minus the clock on which the node's leases expire. `None` if the node
-    /// has no valid batch.
+    /// How far the receiving driver's clock is ahead of the clock on which the node's leases
+    /// expire. `None` if the node has no valid batch.
     pub ahead_of_cluster: Option<SignedDuration>,
-    /// As in [`NodeReport`].
+    /// A recent time in which the node's process did not run, if there was one.
     pub pause: Option<Pause>,
-    /// As in [`NodeReport`]. It is sent from protocol version 2 on.
+    /// The node's promise that it will never again act under a lease that expires at or before
+    /// this time. It is sent from protocol version 2 on.
     pub done_until: Option<HybridTimestamp>,
     /// Whether the node's service fails its health checks.
     pub is_service_down: bool,
 }
 
 impl HeartbeatStatus {
-    /// The report of a node; `None` if the node has no time.
+    /// Converts the status to the report that the driver processes. `None` if `sent` is missing,
+    /// because the node has no usable estimate of the cluster time.
     pub fn to_report(self, node: NodeId) -> Option<NodeReport> {
         Some(NodeReport {
             node,
@@ -344,7 +351,7 @@ impl Heartbeat {
 /// Why a driver ends the process of a node. After any other `Close` the node connects again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Dismissal {
-    /// A process that has started later has its name.
+    /// A process that has started later uses the same node name.
     Superseded = 1,
     /// The node was removed while this process was running.
     Removed = 2,

@@ -1,4 +1,6 @@
-//! Stored leases of one node: all of them, or the changes since an earlier revision.
+//! The message with which a driver publishes stored leases to their holder. It has either all
+//! leases of that node, or the changes since an earlier revision. A node serves only by the leases
+//! that it has received in this message.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{Reader, invalid};
@@ -17,9 +19,9 @@ const FULL: u8 = 1;
 /// Message flag: another message for the same revision follows.
 const MORE: u8 = 2;
 
-/// Lease flag.
+/// Lease flag: the holder has accepted the lease.
 const ACCEPTED: u8 = 1;
-/// Lease flag.
+/// Lease flag: the driver may renew the lease.
 const PROLONGABLE: u8 = 2;
 /// Lease flag, from version 1 on: the node no longer holds a lease of the group.
 const GONE: u8 = 4;
@@ -44,7 +46,8 @@ pub struct LeasesMessage {
 }
 
 impl LeasesMessage {
-    /// Appends the message. Version 0 has no changes, so there the message must have all leases.
+    /// Appends the encoded message. Protocol version 0 can't express changes, so for that version
+    /// the message must list all leases of the node.
     pub fn write(&self, version: Version, out: &mut Vec<u8>) {
         let full = u8::from(self.previous.is_none()) * FULL;
         out.push(full | (u8::from(self.more) * MORE));
@@ -83,7 +86,8 @@ impl LeasesMessage {
             .finish(out);
     }
 
-    /// Reads a message to `holder`.
+    /// Decodes a message that the node `holder` has received. All its leases get that node as their
+    /// holder.
     pub(crate) fn read(
         version: Version,
         bytes: &[u8],
@@ -118,7 +122,8 @@ fn read_record(
     holder: &Incarnation,
 ) -> Result<(GroupId, Option<Lease>), DecodeError> {
     let group = read_group(reader)?;
-    // The message has only leases of its receiver.
+    // Version 0 repeats the holder's name and id for each lease. They are skipped, because a node
+    // is only sent its own leases.
     read_text(reader, "holder")?;
     read_id(reader)?;
     let start = read_timestamp(reader, "start")?;

@@ -1,7 +1,8 @@
 //! Messages between drivers and nodes, and their layouts in packets.
 //!
-//! Messages of the handshake have a fixed layout. Leases, offers, answers and stops have two: plain
-//! records in protocol version 0, columns from version 1 on.
+//! Messages of the handshake have a fixed layout. Leases, offers, answers and requests to stop a
+//! renewal have two layouts: protocol version 0 writes one lease after another, and later versions
+//! write one column for each field.
 
 mod fields;
 mod handshake;
@@ -43,7 +44,7 @@ pub enum DriverMessage {
     Leases(LeasesMessage),
     /// Leases offered to the node.
     Offers(Vec<Offer>),
-    /// Leases whose successor the node is to be.
+    /// Announces a handover: the node is the successor for these leases, and must catch up.
     Prepare(Prepare),
     /// Last message: the reason for closing the connection.
     Close(String, Option<Dismissal>),
@@ -84,7 +85,7 @@ pub struct PacketEncoding {
 pub struct Encoded {
     /// The bytes to send.
     pub bytes: Vec<u8>,
-    /// The method that was used.
+    /// The compression method that was actually used, which is none for a small body.
     pub compression: Compression,
     /// Sizes before and after compression.
     pub stats: PacketStats,
@@ -135,7 +136,8 @@ pub struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// `limit` is the maximum size after decompression, bytes.
+    /// Decompresses the body of a received packet. Fails if it is damaged, or would expand to more
+    /// than `limit` bytes.
     pub fn decode(packet: &'a Packet<impl AsRef<[u8]>>, limit: usize) -> Result<Self, PacketError> {
         let version = packet.version;
         let kind = packet.kind;
@@ -164,7 +166,8 @@ impl<'a> Body<'a> {
 }
 
 impl DriverMessage {
-    /// Reads a message to `node`.
+    /// Decodes a message that `node` has received from a driver. The leases in it get `node` as
+    /// their holder.
     pub fn read(body: &Body<'_>, node: &Incarnation) -> Result<Self, PacketError> {
         let (version, bytes) = (body.version, &*body.bytes);
         let message = match body.kind {
@@ -185,7 +188,8 @@ impl DriverMessage {
 }
 
 impl NodeMessage {
-    /// Reads a message from `node`. Replies and stops do not contain the id of their sender.
+    /// Decodes a message that a driver has received. Most messages don't name their sender, so the
+    /// caller passes it as `node`.
     pub(crate) fn read(body: &Body<'_>, node: NodeId) -> Result<Self, PacketError> {
         let (version, bytes) = (body.version, &*body.bytes);
         let message = match body.kind {

@@ -1,5 +1,6 @@
-//! Messages that negotiate leases: offers and Prepare of the driver, and the node's answers, Ready
-//! and stops.
+//! The layouts of the messages that begin and end a lease. The driver sends offers, which the node
+//! answers. Before a handover, the driver sends `Prepare` to the successor, which answers `Ready`.
+//! With a *stop*, a holder asks the driver not to renew a lease.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
@@ -21,7 +22,7 @@ const FORCE: u8 = 1;
 /// A lease offered to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Offer {
-    /// The lease.
+    /// The group and the times of the offered lease.
     pub lease: LeaseGranted,
     /// The group's consensus leader, or `None` during an election. This release always names the
     /// receiver.

@@ -1,4 +1,5 @@
-//! The fields at the end of `welcome` and `beat` packets.
+//! Tests the optional fields at the end of `welcome` and heartbeat (`beat`) packets. A receiver
+//! must accept a packet without them, and one with further fields that it does not know.
 
 use std::time::Duration;
 
@@ -36,7 +37,8 @@ fn status() -> HeartbeatStatus {
     }
 }
 
-/// The packets are: `hello`, `welcome`, a `beat` of the driver, one of the node, and the reply.
+/// Runs a handshake. The harness then has these packets: `hello`, `welcome`, a heartbeat of the
+/// driver, a heartbeat of the node, and the driver's reply to it.
 fn handshake() -> Harness {
     let mut harness = Harness::new(1);
     harness.driver.reconfigure(
@@ -70,7 +72,7 @@ fn fields_equal_the_golden_file_and_are_delivered() {
     assert_eq!(heartbeat.status, Some(status()));
 }
 
-/// Whether the receiver of such a packet continues.
+/// Whether the receiver keeps its connection open after a packet with this kind and body.
 fn is_accepted(kind: PacketKind, body: &[u8]) -> bool {
     let (mut harness, mut packet) = (Harness::new(1), Vec::new());
     let reason = if kind == PacketKind::Welcome {

@@ -11,7 +11,8 @@ use proptest::prelude::*;
 
 use crate::harness::VERSIONS;
 
-/// Bytes of the header and the compression method.
+/// The offset of the columns in an uncompressed chunk: 16 bytes of packet header, and one for the
+/// compression method.
 const BEFORE_COLUMNS: usize = 17;
 
 pub(crate) fn remote(version: u8, level: CompressionLevel) -> PacketEncoding {

@@ -103,7 +103,8 @@ fn large_update_is_split_and_reassembled() {
     }
 }
 
-/// Holder (0: no lease), own expiration (0: the common one), accepted, has a candidate.
+/// A generated lease: the number of its holder (0 for no lease), its own expiration (0 for the
+/// batch's common one), whether it is accepted, and whether it has a candidate.
 type BatchRow = (u64, u64, bool, bool);
 
 fn batch_rows() -> impl Strategy<Value = Vec<BatchRow>> {

@@ -82,8 +82,9 @@ fn connection_without_a_common_version_is_closed() {
     assert!(harness.node_messages.is_empty());
 }
 
-/// If the earlier connection belongs to another process, it is closed with a reason, so that this
-/// process does not reconnect. If the same process reconnects, no reason is sent.
+/// If the earlier connection belongs to another process of the node, the driver sends that process
+/// a `Close` packet with the reason. If the same process reconnects, the earlier connection is
+/// dropped silently.
 #[test]
 fn new_connection_replaces_the_earlier_one_of_the_node() {
     const SECOND_CONNECTION: u64 = 2;

@@ -64,7 +64,8 @@ fn receive_on_both_sides(harness: &mut Harness, packet: &[u8]) {
         .receive(now, CONNECTION, packet, &mut harness.node_messages);
 }
 
-/// The tests in this file damage only the packets of that traffic.
+/// The other tests in this file damage the packets of `connection_with_traffic`. A kind of packet
+/// that is missing there would go untested.
 #[test]
 fn traffic_of_the_newest_version_has_the_packets_of_a_handover() {
     let packets = connection_with_traffic(*VERSIONS.end()).packets;
@@ -89,7 +90,8 @@ fn packet_with_a_flipped_bit_closes_the_connection() {
                 harness.node_events.clear();
                 harness.node_messages.clear();
                 receive_on_both_sides(&mut harness, &damaged);
-                // After a message with a reason, the node would not connect again.
+                // After a damaged packet, the driver drops the connection without sending anything,
+                // not even a `Close` packet.
                 let sent = harness
                     .driver
                     .poll_transmit(harness.now, ClusterTime::ZERO, CONNECTION);

@@ -1,4 +1,5 @@
-//! The hash-partition writer, with simulated nodes.
+//! Tests that the `PartitionWriter` routes client requests (rows) to simulated leaseholders,
+//! retries them, and counts none twice.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,11 +18,12 @@ use crate::chunks::remote;
 
 const TABLE: ObjectId = ObjectId::table(1);
 
-/// Node N has version N.
 fn at_ms(millis: u64) -> LocalTime {
     LocalTime::from_millis(millis)
 }
 
+/// Sets the holder of each partition of [`TABLE`]. There are three nodes, and node N uses protocol
+/// version N.
 fn set_holders(writer: &mut PartitionWriter, now_ms: u64, holders: &[Option<usize>]) {
     let encodings = (0..3).map(|version| remote(version, CompressionLevel::Fast));
     writer.set_routes(at_ms(now_ms), encodings, [(TABLE, holders.to_vec())]);
@@ -33,7 +35,8 @@ fn writer(min_rows: usize, holders: &[Option<usize>]) -> PartitionWriter {
     writer
 }
 
-/// Lets the nodes count all rows that are due. Returns the rows of each chunk.
+/// Delivers all chunks that are due to nodes that serve every row. Returns the number of rows in
+/// each chunk.
 fn serve(writer: &mut PartitionWriter, now_ms: u64, is_input_done: bool) -> Vec<usize> {
     let chunks = writer.poll_chunks(at_ms(now_ms), is_input_done).into_iter();
     let rows = chunks.map(
@@ -64,8 +67,8 @@ fn partition_is_the_scaled_crc_of_the_key() {
     );
 }
 
-/// Leases move, routes are outdated, connections fail and replies are lost. The cost of a row is
-/// its number.
+/// Leases move, routes are outdated, connections fail and replies are lost. Each row carries its
+/// own number as its cost, so that the test can tell which rows a node has counted.
 #[test]
 fn no_row_is_lost_or_counted_twice_under_faults() {
     const ROWS: u64 = 500;

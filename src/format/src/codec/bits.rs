@@ -11,8 +11,8 @@ use crate::codec::reader::{Reader, decode_error, invalid};
 /// up to 7 bits before it in its first byte, such a field fits into 8 bytes.
 const MAX_WIDTH: u32 = 56;
 
-/// Packed numbers that take at least this many bits in total start at a whole byte. Equal columns
-/// are then equal bytes, which a compressor finds.
+/// A list of fixed-width numbers starts at a byte boundary if it takes at least this many bits. Two
+/// equal lists then have equal bytes, so a compressor such as LZ4 can find the repetition.
 const MIN_ALIGNED_BITS: usize = 256;
 
 /// Appends bits to a byte buffer.
@@ -77,7 +77,7 @@ impl BitWriter {
         }
     }
 
-    /// Leaves fewer than 8 bits pending.
+    /// Moves all complete bytes from `pending` to `out`, which leaves fewer than 8 bits pending.
     fn flush_whole_bytes(&mut self) {
         let bytes = self.filled / 8;
         self.out

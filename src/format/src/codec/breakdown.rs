@@ -1,4 +1,6 @@
-//! Sizes of the parts of an encoded batch, and an estimate of the minimum size of a batch.
+//! Explains the size of an encoded batch, for reports that compare formats. [`analyze_sizes`]
+//! counts how many bytes serve which purpose, and [`estimate_size`] estimates how few bytes the
+//! same leases could take.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,7 @@ use crate::model::row::Row;
 pub struct SizeBreakdown {
     /// The batch.
     pub decoded: Decoded,
-    /// Number of bytes by purpose, without zeros. The sum is the size of the batch.
+    /// The number of bytes for each purpose that has any. The sum is the size of the batch.
     pub sizes: Vec<(Purpose, usize)>,
     /// Partitions without a lease, up to the highest partition with one in their table or zone.
     pub gaps: usize,
@@ -32,10 +34,10 @@ pub struct SizeBreakdown {
 pub struct ObjectSize {
     /// Number of its leases.
     pub leases: usize,
-    /// Their size in the naive format, bytes.
+    /// The bytes that its leases take in the `naive` format.
     pub naive_bytes: usize,
-    /// Their size with the id, the number of partitions and the gaps, bytes. 0 unless the batch is
-    /// compact.
+    /// The bytes that the table or zone takes in a compact format, including its id, its number of
+    /// partitions and its gaps. 0 if the batch is in another format.
     pub compact_bytes: usize,
 }
 
@@ -115,7 +117,7 @@ pub struct BatchProfile {
 }
 
 impl BatchProfile {
-    /// Reads all rows of a batch.
+    /// Computes the profile, which reads all leases of the batch.
     pub fn of(batch: &LeaseBatch) -> Self {
         let mut profile = Self::default();
         let mut previous: Option<GroupId> = None;
@@ -295,8 +297,8 @@ pub fn estimate_size(batch: &LeaseBatch) -> u64 {
     (fixed + bits / 8.0).round() as u64
 }
 
-/// Bits of the logical parts of starts, as differences from the previous one with the same
-/// `context`.
+/// Estimates the bits for the logical parts of the starts, if each is stored as its difference from
+/// the previous lease for which `context` returns the same value.
 fn counter_bits(rows: &[Row], context: fn(&Row) -> u64) -> f64 {
     let mut latest = BTreeMap::new();
     let mut firsts = Vec::new();
@@ -318,12 +320,13 @@ struct LeaseClass {
     assignment: u64,
     has_own_expiration: bool,
     has_start_logical: bool,
-    /// Whether the start is relative to that of the table.
+    /// Whether the lease started so soon after the earliest lease of its table that its start is
+    /// counted relative to that one.
     is_near: bool,
 }
 
-/// Bits of holders, candidates, flags and physical starts. `marks_logicals` adds which starts have
-/// a logical part.
+/// Estimates the bits for the holders, candidates, flags and physical starts of all leases. If
+/// `marks_logicals` is true, it includes the bits that say which starts have a logical part.
 fn lease_bits(rows: &[Row], marks_logicals: bool) -> f64 {
     let earliest = |rows: &[Row]| rows.iter().map(Row::physical_start).min().unwrap_or(0);
     let origin = earliest(rows);

@@ -1,6 +1,10 @@
-//! `compact-v1`, the format of Ignite 3, and `compact-v2`, a proposed fix of it: leases grouped by
-//! table and zone, with a dictionary of nodes and differences instead of complete timestamps.
-//! docs/FORMATS.md has the byte tables.
+//! `compact-v1`, the format of Ignite 3, and `compact-v2`, a proposed fix of it. Leases are grouped
+//! by table and zone, with a dictionary of nodes, and with differences instead of complete
+//! timestamps.
+//!
+//! An *object* is a table or a zone. It has one *element* for each partition, which is either a
+//! lease or a gap. With few nodes, the indexes of holder and candidate are *packed* into one
+//! number.
 
 use std::ops::RangeInclusive;
 
@@ -150,22 +154,25 @@ struct LeaseEncoder {
     /// The new index of each name as a candidate, at its old index plus 1. The first entry is for
     /// no candidate.
     candidates: Indexes,
-    /// The first heads of `candidates`: those with which holder and candidate take one byte
-    /// together.
+    /// The first entries of `candidates.heads`, for the candidates whose index fits into one byte
+    /// together with the holder's.
     one_byte_candidates: Vec<u16>,
 }
 
-/// What each holder or each candidate contributes to the bytes of a lease.
+/// The precomputed bytes of each holder's or each candidate's index, so that encoding a lease only
+/// has to look them up.
 #[derive(Default)]
 struct Indexes {
-    /// Bits of the flags in the low byte, and bits of the packed nodes in the high byte.
+    /// For each index, its bits in the first two bytes of an encoded lease: the flags in the low
+    /// byte, and the number that packs holder and candidate in the high byte.
     heads: Vec<u16>,
     /// The index as a number of its own, for a batch without packed nodes.
     codes: Vec<Code>,
 }
 
 impl Indexes {
-    /// `shift` is the position of the index in the packed nodes.
+    /// Adds the entry for one holder or candidate. `shift` is the bit position of its index in the
+    /// number that packs both.
     fn push(&mut self, flags: u8, index: u32, shift: u32) {
         self.heads
             .push(u16::from_le_bytes([flags, (index << shift) as u8]));
@@ -260,7 +267,9 @@ impl LeaseEncoder {
                     Code::short(common.physical().wrapping_sub(row.physical_start()))
             {
                 size = duration.write(window, size);
-                // A branch on this lease's logical part alone would often be mispredicted.
+                // The fast path for a logical part of 0 is used only until the first lease with
+                // another one. A branch that depended on each single lease would often be
+                // mispredicted.
                 logical_bits |= row.logical_start();
                 size = if logical_bits == 0 {
                     Code::of(0).write(window, size)
@@ -351,8 +360,10 @@ struct LeaseDecoder {
     names: i64,
     nodes: i64,
     packed: bool,
-    /// What [`read_nodes`](Self::read_nodes) returns for each single byte, as an assignment
-    /// without flags: for a lease without a candidate, and for a lease with one.
+    /// Lookup tables for leases whose holder and candidate take a single byte. They map that byte
+    /// to what [`read_nodes`](Self::read_nodes) would return, packed like a row's assignment
+    /// without flags. The first table is for leases without a candidate, and the second for leases
+    /// with one.
     one_byte_nodes: [[Option<u64>; 256]; 2],
 }
 
@@ -425,9 +436,9 @@ impl LeaseDecoder {
         Ok(reader)
     }
 
-    /// Reads gaps and [usual leases](Self::read_usual_lease) from the group `next` on, until
-    /// another element, the group `end`, or the capacity of `rows`. Advances `next`, and returns
-    /// the number of bytes.
+    /// The decoder's fast path: reads gaps and [usual leases](Self::read_usual_lease), beginning at
+    /// the group `next`. It stops at any other element, at the group `end`, or when `rows` has no
+    /// capacity left. Advances `next`, and returns the number of bytes read.
     ///
     /// The loop calls no function, so that its values stay in registers.
     #[inline(never)]
@@ -770,7 +781,8 @@ mod tests {
     #[test]
     fn numbers_are_ambiguous_from_the_ninth_id_on() {
         assert_eq!(ambiguous_numbers(8, 8), 0);
-        // 8 stands for the pairs (0, 1) and (8, 0), and (8, 1).
+        // Holder 8 overflows into the candidate's bits. So the number 8 can mean the (holder,
+        // candidate) pairs (0, 1), (8, 0) and (8, 1).
         assert_eq!(ambiguous_numbers(2, 9), 1 << 8);
         assert_eq!(ambiguous_numbers(1, 20), 0);
         assert_eq!(ambiguous_numbers(0, 0), 0);

@@ -82,7 +82,8 @@ impl Format {
         if self != Self::Compact {
             return self;
         }
-        // The first condition saves a scan of the rows.
+        // Only a dictionary with more than `MAX_PACKED` nodes can need version 2, so the rows of
+        // other batches need not be scanned.
         if batch.dictionary().nodes().len() > MAX_PACKED {
             let used = batch.used_entries().build_dictionary();
             if is_ambiguous_in_v1(used.names().len(), used.nodes().len()) {

@@ -1,8 +1,8 @@
 //! Columns of group ids in a bit stream, as delta frames and exchange packets contain them.
 //!
-//! Within an object each partition takes 1 bit, or a few bits after a gap. That is close to the
-//! entropy of partitions chosen at random. Columns of [`integers`](crate::codec::integers) would
-//! take 5 bits or more.
+//! Within a table or zone, a partition takes 1 bit if it follows the previous one, and a few bits
+//! otherwise. That is close to the entropy of partitions chosen at random. Columns of
+//! [`integers`](crate::codec::integers) would take 5 bits or more.
 
 use crate::codec::bits::{BitReader, BitWriter};
 use crate::codec::format::DecodeError;

@@ -1,5 +1,6 @@
-//! The header that stored records and `columnar` batches begin with: magic, version, length,
-//! CRC-32.
+//! Verifies the header that protects a batch in the store: magic, version, length and CRC-32. It is
+//! shared by `columnar` batches and by the [stored record](crate::codec::record), which wraps a
+//! batch of any other format.
 
 use thiserror::Error;
 
@@ -39,7 +40,8 @@ pub(crate) fn verify_header<const N: usize>(
     if stored != computed {
         return Err(RecordFormatError::Checksum { stored, computed });
     }
-    // All versions have this checksum, so a damaged version is not taken for another release.
+    // The version is checked after the checksum, which all versions have in the same place. So a
+    // damaged version byte is reported as damage, not as data of another release.
     if let Some(found) = bytes.get(4).filter(|found| **found != version) {
         return Err(RecordFormatError::UnknownVersion(*found));
     }

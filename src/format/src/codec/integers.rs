@@ -8,9 +8,9 @@ use crate::codec::bits::{BitReader, BitWriter, bit_length, index_width, number_l
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
-// The highest number of a frame of reference. A column starts with the number of its encoding. The
-// numbers 0 to 64 are frames of reference: the differences to the smallest value, with that number
-// of bits each.
+// A column starts with a code for its encoding. The codes from 0 up to this one mean a *frame of
+// reference*: each value is stored as its difference from the smallest value, and the code is the
+// number of bits of each difference.
 const MAX_FRAME: u64 = 64;
 /// The encoding that stores the differences between neighbours, minus the smallest of these
 /// differences.

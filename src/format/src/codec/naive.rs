@@ -1,5 +1,5 @@
 //! `naive`, the first format of Ignite 3: one self-contained record per lease, with the group as a
-//! Java-serialized object. docs/FORMATS.md has the byte table.
+//! Java-serialized object.
 //!
 //! It supports tables only. It keeps the order in which leases were given, and is the only format
 //! that supports one node id under two names.
@@ -27,10 +27,10 @@ pub(crate) const GROUP_SIZE: usize = GROUP_PREFIX.len() + 8;
 /// Bytes of a node id as text.
 const ID_SIZE: usize = 36;
 
-/// Bytes of a record without the names of holder and candidate.
+/// The size of one encoded lease in bytes, without the names of holder and candidate.
 const MIN_RECORD_SIZE: usize = 2 + 2 * 8 + 4 + (4 + ID_SIZE) + 4 + (4 + GROUP_SIZE);
 
-/// Bytes before the first record.
+/// The size of the lease count with which a batch begins, in bytes.
 const COUNT_SIZE: usize = 4;
 
 /// Maximum size of an encoded batch, bytes. That is enough for 6,000,000 leases with short names.
@@ -95,8 +95,9 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     let names = dictionary.names().iter().map(|name| encode_text(name));
     let names = names.collect::<Result<Vec<_>, _>>()?;
     let before_group = [&(GROUP_SIZE as i32).to_le_bytes(), &GROUP_PREFIX[..]].concat();
-    // For each holder, all bytes between the expiration and the group's numbers of a lease without
-    // a candidate.
+    // The middle of an encoded lease, from after its expiration up to the numbers of its group,
+    // depends only on the holder if there is no candidate. So those bytes are prepared once for
+    // each holder.
     let middles = dictionary.nodes().iter().map(|node| {
         let id = encode_text(&node.id.to_string())?;
         Ok([&names[node.name as usize][..], &id, &NO_TEXT, &before_group].concat())
@@ -181,7 +182,8 @@ fn read_count(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
         let range = 0..=i32::MAX.into();
         return Err(out_of_range(0, "lease count", count.into(), range));
     }
-    // A record without a holder has no id either. `read_holder` reports it.
+    // An encoded lease without a holder is shorter, because it has no id either. It must pass this
+    // check, so that `read_holder` can report the real error.
     reader.check_count(0, "lease count", count as u64, MIN_RECORD_SIZE - ID_SIZE)
 }
 

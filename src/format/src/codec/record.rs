@@ -11,7 +11,8 @@ pub use crate::codec::header::RecordFormatError;
 use crate::codec::header::{RECORD_MAGIC, checksum, verify_header};
 use crate::codec::{columnar, decode_as};
 
-/// The first four bytes. No format starts with them.
+/// The first four bytes of a stored record. No format of a batch starts with them, so a record can
+/// be told from a bare batch.
 pub const MAGIC: [u8; 4] = RECORD_MAGIC;
 
 /// Version of the header.
@@ -20,7 +21,7 @@ const VERSION: u8 = 1;
 /// Bytes before the payload: magic, version, format, payload length, CRC-32.
 const HEADER_SIZE: usize = 14;
 
-/// A verified record.
+/// A batch as it is stored under a key, after its header and checksum have been verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record<'a> {

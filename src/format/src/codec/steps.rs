@@ -409,7 +409,8 @@ impl Writer<'_> {
         self.write_time(physical, has_logical.then_some(expiration.logical()));
     }
 
-    /// Without varints, both parts together are the little-endian number of a hybrid timestamp.
+    /// Writes the physical part of a time, and its logical part if one is given. Without varints,
+    /// the two together form the little-endian number of a hybrid timestamp.
     fn write_time(&mut self, physical: i64, logical: Option<u16>) {
         if self.steps.has(LayoutStep::Varints) {
             put(&mut self.out, physical);
@@ -444,8 +445,9 @@ impl Writer<'_> {
     }
 }
 
-/// Whether a flag is written as a boolean in a layout without [`LayoutStep::FlagsByte`]. `flags`
-/// must contain the flags that are written before it.
+/// Whether `flag` is stored as a byte of its own, in a layout without [`LayoutStep::FlagsByte`].
+/// Otherwise it is not stored at all. `flags` must contain the lease's flags that are written
+/// before this one.
 fn has_own_byte(flag: u8, flags: u8, steps: LayoutSteps, packs_nodes: bool) -> bool {
     match flag {
         HAS_CANDIDATE => packs_nodes,

@@ -109,7 +109,7 @@ pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
     let word = u64::from_le_bytes(bytes);
     // The highest bit of each byte that ends an integer.
     let ends = !word & CONTINUATION_BITS;
-    // Without the first of these bits if there is a second integer.
+    // If there is a second integer, this clears the end marker of the first one.
     let later_ends = ends & ends.wrapping_sub(has_second.into());
     let used_bits = later_ends ^ later_ends.checked_sub(1)?;
     // Subtracting 1 from each byte sets the highest bit of a last byte only if a byte is 0.
@@ -146,7 +146,8 @@ pub(crate) fn read_times(bytes: [u8; 8]) -> Option<Pair> {
 #[inline(always)]
 const fn join_digits(word: u64) -> u64 {
     let digits = word & !CONTINUATION_BITS;
-    // Each step closes the gaps within fields of twice the size, and shifts the number to the left.
+    // Each step joins neighbouring groups of bits, so that the groups become twice as wide. This
+    // also shifts the number to the left.
     let pairs = digits + (digits & 0x007F_007F_007F_007F);
     let halves = pairs + (pairs & 0x0000_FFFF_0000_FFFF) * 3;
     (halves + (halves & 0xFFFF_FFFF) * 15) >> 7

@@ -1,4 +1,8 @@
-//! All leases of a cluster at one revision.
+//! [`LeaseBatch`] holds all leases of a cluster at one revision. The driver edits and stores a
+//! batch at each renewal, and the formats encode and decode it.
+//!
+//! A *row* is one lease in its compact form. Leases that are renewed together share the batch's
+//! *common expiration*, and any other lease has an *own expiration* in its row.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -121,8 +125,9 @@ impl LeaseBatch {
         }
     }
 
-    /// The batch after edits of its rows, which must ascend by group. `dictionary` must begin with
-    /// the entries of this batch's.
+    /// Returns a copy of this batch with `edits` applied, which must ascend by group. The copy uses
+    /// `dictionary`, which must begin with all entries of this batch's dictionary, so that
+    /// unchanged rows stay valid.
     pub(crate) fn edited(
         &self,
         dictionary: Arc<Dictionary>,
@@ -219,7 +224,7 @@ impl LeaseBatch {
         self.dictionary.node(row.holder()).0
     }
 
-    /// The nodes that hold leases, accepted or not, each with their number.
+    /// The nodes that hold leases, each with the number of its leases, accepted or not.
     #[doc(hidden)]
     pub fn lease_counts(&self) -> impl Iterator<Item = (&DictionaryNode, usize)> {
         let counts = self
@@ -243,7 +248,8 @@ impl LeaseBatch {
         common.into_iter().chain(own)
     }
 
-    /// The own expirations of accepted leases, each with a holder and the number of its leases.
+    /// The expirations of accepted leases that don't use the common one. Each item is a holder, an
+    /// expiration, and the number of that holder's leases with this expiration.
     #[doc(hidden)]
     #[inline]
     pub fn own_expirations(&self) -> impl Iterator<Item = (NodeId, HybridTimestamp, usize)> {
@@ -290,8 +296,8 @@ impl LeaseBatch {
         &self.rows.summary().with_own_expiration
     }
 
-    /// The accepted leases whose expiration matches, ascending by group. Reads all rows only if the
-    /// common one matches.
+    /// The accepted leases whose expiration satisfies a predicate, ascending by group. This reads
+    /// all rows only if the common expiration satisfies it.
     #[doc(hidden)]
     pub fn accepted_expiring(
         &self,
@@ -317,8 +323,9 @@ impl LeaseBatch {
         by_group.into_iter().flatten().chain(by_arrival)
     }
 
-    /// The rows in arrival order, without the first `first` ones. The iterator maps a range,
-    /// because `collect` then needs no check of the capacity for each item.
+    /// The rows in the order of [`rows_in_arrival_order`](Self::rows_in_arrival_order), from index
+    /// `first` on. The iterator is built from a range of indexes, so that `collect` knows its exact
+    /// length and need not check the capacity for each item.
     #[inline]
     fn rows_from(&self, first: usize) -> impl ExactSizeIterator<Item = &Row> {
         let rows = self.rows();
@@ -492,8 +499,9 @@ fn sort_by_group(rows: &mut Vec<Row>) -> Result<Vec<u32>, BatchError> {
     Ok(positions)
 }
 
-/// The expirations of a node's accepted leases in one batch. They stay valid for each batch that
-/// shares the rows of that batch.
+/// The expirations of one node's accepted leases. The common expiration is only noted as being in
+/// use, so this value can be reused for later batches that differ in nothing but the common
+/// expiration.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct HolderExpirations {
@@ -502,7 +510,9 @@ pub struct HolderExpirations {
 }
 
 impl HolderExpirations {
-    /// The expirations in a batch that shares the rows for which they were collected, in no order.
+    /// Lists the expirations in no particular order, taking the common one from `batch`. That batch
+    /// must [share its rows](LeaseBatch::shares_rows_with) with the one from which this value was
+    /// made.
     #[inline]
     pub fn in_batch(&self, batch: &LeaseBatch) -> impl Iterator<Item = HybridTimestamp> + use<'_> {
         let common = self.has_common.then_some(batch.common);
@@ -522,8 +532,8 @@ pub fn most_frequent<T: Ord + Copy + Hash>(values: impl Iterator<Item = T>) -> O
     longest_total(runs)
 }
 
-/// The value whose runs are the longest together. Not generic over an iterator, so that it is
-/// compiled once for a type.
+/// Adds up the lengths of each value's runs, and returns the value with the largest sum. This is
+/// separate from [`most_frequent`] so that it is not compiled again for each type of iterator.
 fn longest_total<T: Ord + Copy + Hash>(runs: Vec<(T, usize)>) -> Option<(T, usize)> {
     let mut totals = HashMap::with_capacity(runs.len());
     for (value, count) in runs {

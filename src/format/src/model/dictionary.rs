@@ -1,4 +1,6 @@
-//! The names and incarnations that the rows of a batch refer to by index.
+//! The dictionary of a batch lists each node name and each incarnation (one run of a node, with its
+//! id) once. The rows of the batch refer to them by index, which keeps a lease small in memory and
+//! in the formats.
 
 use foldhash::HashMap;
 
@@ -100,14 +102,13 @@ impl DictionaryBuilder {
         index
     }
 
-    /// The dictionary.
     pub(crate) fn finish(self) -> Dictionary {
         self.dictionary
     }
 }
 
-/// The entries of a dictionary that leases use, and the new indexes that they have without the
-/// others.
+/// The entries of a dictionary that leases actually use, and the new indexes that they get when the
+/// unused entries are removed.
 #[derive(Debug)]
 pub(crate) struct UsedEntries<'a> {
     dictionary: &'a Dictionary,
@@ -116,8 +117,9 @@ pub(crate) struct UsedEntries<'a> {
 }
 
 impl<'a> UsedEntries<'a> {
-    /// Takes the node index of each lease's holder and the name index of its candidate. New indexes
-    /// follow the order of first use.
+    /// Finds the entries of a dictionary that some leases use. For each lease, the caller passes
+    /// the node index of its holder and the name index of its candidate. The used entries get new
+    /// indexes in the order of their first use.
     pub(crate) fn new(
         dictionary: &'a Dictionary,
         leases: impl Iterator<Item = (u32, Option<u32>)>,

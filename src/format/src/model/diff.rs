@@ -1,4 +1,5 @@
-//! Changes from one batch to the next.
+//! Finds the leases that differ between two batches, so that nodes and other watchers need not read
+//! a whole batch at each revision. A lease that was only renewed does not count as changed.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -23,7 +24,7 @@ pub struct LeaseUpdate {
     pub previous_revision: u64,
     /// Time of the write on the driver's clock.
     pub time: HybridTimestamp,
-    /// The batch.
+    /// All leases at this revision.
     pub batch: LeaseBatch,
     /// Changes since the previous batch, ascending by group.
     pub changes: LeaseChanges,
@@ -39,9 +40,9 @@ impl LeaseUpdate {
 /// A group whose lease differs between two batches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaseChange {
-    /// The lease before.
+    /// The lease in the old batch. `None` if the group had no lease.
     pub old: Option<Lease>,
-    /// The lease after.
+    /// The lease in the new batch. `None` if it was removed.
     pub new: Option<Lease>,
 }
 
@@ -60,8 +61,9 @@ pub struct LeaseChanges(Arc<SharedChanges>);
 
 #[derive(Debug, Default)]
 struct SharedChanges {
-    /// Set if all leases of this batch are new. `list` is then made on first use: it takes 160
-    /// bytes for each lease.
+    /// Set if the changes start from no leases at all, so that each lease of this batch is one
+    /// change. `list` is then built only when it is first used, because it takes 160 bytes for
+    /// each lease.
     first_batch: Option<LeaseBatch>,
     list: OnceLock<Vec<LeaseChange>>,
     by_holder: OnceLock<BTreeMap<NodeId, HolderChanges>>,
@@ -77,7 +79,7 @@ pub struct HolderChanges {
     pub new: Vec<HeldLease>,
 }
 
-/// An accepted lease of a known holder.
+/// An accepted lease without its holder, for lists that belong to a single node.
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[doc(hidden)]
 pub struct HeldLease {
@@ -157,7 +159,7 @@ impl LeaseChanges {
         by_holder
     }
 
-    /// Whether one is a clone of the other.
+    /// Whether both values share the same changes in memory, because one is a clone of the other.
     pub fn is_shared_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -192,8 +194,8 @@ pub fn diff(old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
     to_changes(old, new, differing_rows(old, new))
 }
 
-/// The rows that differ between two batches, ascending by group. Two rows that both have their
-/// batch's common expiration do not differ in it.
+/// The rows that differ between two batches, ascending by group. If a lease has the common
+/// expiration in both batches, a change of that expiration does not count as a difference.
 #[doc(hidden)]
 pub fn differing_rows<'a>(
     old: &'a LeaseBatch,
@@ -255,7 +257,8 @@ pub fn count_prolonged_after_expiry(
         .count()
 }
 
-/// Whether the new batch prolongs an accepted lease of a batch with this common expiration.
+/// Whether the batch `new` has the same lease as the row `old`, accepted and with a later
+/// expiration. `common` is the common expiration of the batch that `old` comes from.
 fn is_prolonged(old: &Row, common: HybridTimestamp, new: &LeaseBatch) -> bool {
     new.get(old.group()).is_some_and(|row| {
         row.is_accepted()
@@ -264,8 +267,8 @@ fn is_prolonged(old: &Row, common: HybridTimestamp, new: &LeaseBatch) -> bool {
     })
 }
 
-/// Indexes in a new dictionary by indexes in an old one, for comparing rows without comparing
-/// names.
+/// Translates the indexes of an old batch's dictionary to those of a new batch's, so that rows of
+/// both can be compared without comparing names.
 struct DictionaryMapping {
     nodes: Vec<Option<u32>>,
     names: Vec<Option<u32>>,
@@ -372,8 +375,8 @@ mod tests {
             earliest_prolonged_expiration(&batch, &renewed),
             Some(common)
         );
-        // Most leases belong to a dead node, so the prolonged ones are not on the common
-        // expiration.
+        // Most leases belong to a dead node and are not renewed. Their expiration becomes the
+        // common one, so the renewed leases have own expirations.
         let mut leases: Vec<Lease> = batch.owned_leases().collect();
         for lease in &mut leases[..40] {
             lease.expiration = common.plus_millis(10);

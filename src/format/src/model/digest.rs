@@ -87,7 +87,8 @@ impl fmt::Display for Digest {
     }
 }
 
-// First words of the hashes, so that equal data of different kinds has different hashes.
+// Each kind of data is hashed with its own seed, so that equal bytes of different kinds get
+// different hashes.
 const ROW_SEED: u64 = 0x9E37_79B9_7F4A_7C15;
 const NAME_SEED: u64 = 0xD1B5_4A32_D192_ED03;
 const NODE_SEED: u64 = 0x8CB9_2BA7_2F3D_8DD7;

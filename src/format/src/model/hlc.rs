@@ -1,4 +1,6 @@
-//! Hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014).
+//! The hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014), whose timestamps
+//! are the starts and expirations of leases. A timestamp has a *physical part*, which is a time in
+//! milliseconds, and a *logical part*, which orders the timestamps within one millisecond.
 
 use std::fmt;
 use std::num::NonZeroU64;

@@ -12,8 +12,8 @@ use uuid::Uuid;
 /// The name of a node. It stays the same when the node restarts.
 pub type NodeName = Arc<str>;
 
-/// The name of an availability zone: a set of nodes that can fail together. It is no zone of
-/// Ignite, which is a set of partitions.
+/// The name of an availability zone: a set of nodes that can fail together. It is unrelated to
+/// Ignite's distribution zones, which are sets of partitions.
 #[doc(hidden)]
 pub type AvailabilityZone = Arc<str>;
 

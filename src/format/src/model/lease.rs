@@ -288,19 +288,19 @@ pub struct LeaseId {
     pub start: HybridTimestamp,
 }
 
-/// Driver → node: the node is to get the next leases of some groups. Repeated until it answers
-/// [`Ready`].
+/// Driver → node: announces a handover in which the node is the successor, so that it can catch up
+/// before it is offered the leases. The driver repeats it until the node answers [`Ready`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Prepare {
-    /// The present leases of these groups.
+    /// The current leases that are to be handed over to the node.
     pub leases: Arc<[LeaseId]>,
     /// Time of sending on the driver's clock.
     pub sent: HybridTimestamp,
 }
 
-/// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it
-/// no right to serve.
+/// Node → driver: the answer to [`Prepare`]. The node has caught up, and will accept the next lease
+/// of each listed group. This message gives it no right to serve.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Ready {
@@ -319,14 +319,15 @@ pub struct NodeReport {
     pub node: NodeId,
     /// Time of sending on the node's clock.
     pub sent: HybridTimestamp,
-    /// Latest time of a driver's clock in an offer or stored batch that has reached the node. As
-    /// it is in the past, a clock that shows less is slow.
+    /// The latest time of a driver's clock that the node has seen in an offer or a stored batch.
+    /// That time has already passed, so a driver whose clock shows less knows that its clock is
+    /// slow.
     pub last_driver_time: Option<HybridTimestamp>,
     /// Time of sending, on the driver's clock, of the latest offer that has reached the node.
     pub last_offer_time: Option<HybridTimestamp>,
     /// The leases that the node has applied.
     pub leases: AppliedLeases,
-    /// Whether the node has announced its end.
+    /// Whether the node has announced that it is shutting down.
     pub is_leaving: bool,
     /// A recent time in which the node's process did not run.
     pub pause: Option<Pause>,
@@ -363,12 +364,12 @@ pub struct AppliedLeases {
 }
 
 impl AppliedLeases {
-    /// Until when the node can serve without a newer batch. `stored` is the common expiration of
-    /// the stored batch.
+    /// Until when the node can serve if it receives no newer batch. `stored` is the common
+    /// expiration of the latest batch in the store.
     ///
-    /// A batch without accepted leases has the expiration of its offers, which can be minutes
-    /// ahead. So a batch with another expiration than the stored one counts for at most one lease
-    /// interval.
+    /// If the node reports another expiration than `stored`, the result is at most one lease
+    /// interval after the time of the node's batch. The reason is that a batch without accepted
+    /// leases has the expiration of its offers, which can be minutes ahead.
     pub fn valid_until(
         &self,
         stored: HybridTimestamp,
@@ -389,8 +390,8 @@ impl AppliedLeases {
 pub struct StopProlongation {
     /// The group.
     pub group: GroupId,
-    /// Start of the lease, so that a late request does not end a later one. Exchange versions
-    /// below 2 have none.
+    /// The start of the lease, so that a delayed request does not stop a later lease of the same
+    /// group. `None` in versions 0 and 1 of the exchange protocol, which don't send it.
     pub start: Option<HybridTimestamp>,
     /// The sender, which must be the leaseholder.
     pub holder: NodeId,
@@ -399,8 +400,9 @@ pub struct StopProlongation {
 }
 
 impl StopProlongation {
-    /// The request of a holder that does not serve a stale lease. It names itself as the candidate,
-    /// which no other request does.
+    /// Builds the request with which a holder gives up a lease that it considers stale and will not
+    /// serve. The holder names itself as the candidate, which distinguishes this request from all
+    /// others.
     pub fn of_stale(lease: LeaseId, holder: &Incarnation) -> Self {
         Self {
             group: lease.group,

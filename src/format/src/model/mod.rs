@@ -1,4 +1,9 @@
-//! The data model: timestamps, ids, leases and batches of leases.
+//! The data model: timestamps, ids, leases and batches of leases. Drivers, nodes and all byte
+//! formats share these types.
+//!
+//! A batch keeps each lease as a compact *row*, which refers to its holder by an index into the
+//! batch's *dictionary*. Most leases are renewed together, so the batch stores their *common
+//! expiration* once. Only the other leases have an *own expiration*.
 
 pub mod batch;
 pub mod dictionary;

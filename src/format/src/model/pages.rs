@@ -14,13 +14,14 @@ use crate::model::ids::GroupId;
 /// Number of groups that fit into a page.
 const PAGE_SIZE: u32 = u64::BITS;
 
-/// No page starts at this packed group.
+/// A value for [`Pages::missing`] that matches no page, because no page begins at this packed group
+/// id.
 const NO_PAGE: u64 = u64::MAX;
 
 /// Neighbouring partitions of one table or zone.
 #[derive(Clone)]
 pub(super) struct Page<T> {
-    /// The group of the lowest bit.
+    /// The first group that fits into this page. It corresponds to bit 0 of `present`.
     first: GroupId,
     /// A [`bit`] for each group that is present.
     pub present: u64,
@@ -67,7 +68,8 @@ pub(super) struct Pages<T> {
     pages: Vec<Page<T>>,
     /// Position of the page that was used last. It is only a hint.
     recent: AtomicUsize,
-    /// The packed first group of the page that was last found to be missing.
+    /// Caches the last failed search: the packed id of the first group of a page that does not
+    /// exist.
     missing: AtomicU64,
 }
 
@@ -92,7 +94,9 @@ impl<T> Pages<T> {
         }
     }
 
-    /// Pages that were added in ascending order follow each other, so `likely` is often right.
+    /// Returns the position in `pages` of the page that begins at `first`, and remembers the
+    /// result. It tries the position `likely` before the map. That guess is often right, because
+    /// pages that were added in ascending order follow each other.
     fn search(&self, first: GroupId, likely: usize) -> Option<usize> {
         let position = match self.pages.get(likely) {
             Some(page) if page.first == first => Some(likely),
@@ -118,8 +122,9 @@ impl<T> Pages<T> {
         self.pages.get_mut(position)
     }
 
-    /// The page to which a group belongs. A new page gets its entries from `new`, which is passed
-    /// those of another page.
+    /// Returns the page to which a group belongs, and adds it if it is missing. `new` creates the
+    /// entries of an added page. It is passed the entries of another page, as a hint for the
+    /// capacity.
     #[inline]
     pub(super) fn get_or_add(
         &mut self,

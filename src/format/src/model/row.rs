@@ -1,4 +1,6 @@
-//! [`Row`]: a lease in 32 bytes.
+//! A [`Row`] is one lease as a batch keeps it in memory, in 32 bytes. It has indexes into the
+//! batch's dictionary instead of names and ids, and it has an *own expiration* only if that differs
+//! from the batch's common one.
 
 use std::hint::select_unpredictable;
 
@@ -29,7 +31,7 @@ use crate::model::time::ClusterTime;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row {
     group: GroupId,
-    /// The packed start.
+    /// The start of the lease, as [`HybridTimestamp::packed`] returns it.
     start: u64,
     /// The expiration. `None` if it is the common one of the batch.
     expiration: Option<HybridTimestamp>,
@@ -172,7 +174,6 @@ impl Row {
         }
     }
 
-    /// Sets the logical part of the start.
     #[inline]
     pub(crate) fn set_logical_start(&mut self, logical: u16) {
         self.start = self.start & !0xFFFF | u64::from(logical);
@@ -184,19 +185,16 @@ impl Row {
         self.expiration = expiration;
     }
 
-    /// The packed start.
     #[inline]
     pub(crate) fn packed_start(&self) -> u64 {
         self.start
     }
 
-    /// Physical part of the start.
     #[inline]
     pub(crate) fn physical_start(&self) -> u64 {
         self.start >> 16
     }
 
-    /// Logical part of the start.
     #[inline]
     pub(crate) fn logical_start(&self) -> u16 {
         self.start as u16

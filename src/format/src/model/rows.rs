@@ -1,4 +1,6 @@
-//! [`Rows`]: the rows of a batch, in chunks that successive batches share.
+//! [`Rows`] stores the leases of a batch, one row for each. They are divided into *chunks* of up to
+//! 1,024 neighbouring rows, which successive batches share. So changing one lease copies one chunk,
+//! and comparing two batches skips the chunks that they share.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,7 +21,8 @@ const MAX_CHUNK: usize = if cfg!(test) { 8 } else { 1_024 };
 /// An edit joins a chunk with fewer rows to the next one.
 const MIN_CHUNK: usize = MAX_CHUNK / 4;
 
-/// The rows of a group in two batches.
+/// The row of one group in an old and in a new batch. `None` if that batch has no lease for the
+/// group.
 pub type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
 
 /// The rows of a [`LeaseBatch`](crate::LeaseBatch), ascending by group.
@@ -28,7 +31,8 @@ pub struct Rows {
     /// The chunks, ascending by group. Each has at least one row.
     chunks: Vec<Chunk>,
     len: usize,
-    /// Whether the chunks are exactly the parts of one vector.
+    /// Whether all chunks are consecutive slices of one vector and cover it, so that the rows can
+    /// be borrowed as a single slice.
     is_undivided: bool,
     /// Where the last search has ended: index of the chunk × [`MAX_CHUNK`] + index in the chunk.
     /// Most searches are for ascending groups. It is only a hint.
@@ -39,7 +43,8 @@ pub struct Rows {
 
 #[derive(Clone, Debug)]
 struct Chunk {
-    /// The chunks of a decoded batch are parts of one vector, so decoding copies nothing.
+    /// The vector that contains this chunk's rows. All chunks of a decoded batch share one vector,
+    /// so that dividing it copies nothing.
     vector: Arc<Vec<Row>>,
     range: Range<usize>,
     first_group: GroupId,
@@ -321,7 +326,8 @@ impl Rows {
         self.summary.get_or_init(|| {
             let mut summary = Summary::default();
             let mut listed = Vec::new();
-            // Most leases are steady. They are counted with a single number for each holder.
+            // Most leases are steady: accepted, prolongable and on the common expiration. They all
+            // add to the same counts, so the loop keeps only one number for each holder.
             let mut steady = Vec::new();
             self.iter().for_each(|row| {
                 let is_steady =
@@ -429,7 +435,8 @@ impl<'a> Iterator for Iter<'a> {
         (len, Some(len))
     }
 
-    /// Calls `fold` in one place only, so that the compiler inlines it.
+    /// Folds chunk by chunk. The closure is called in one place only, so that the compiler inlines
+    /// it.
     fn fold<B, F: FnMut(B, &'a Row) -> B>(mut self, mut value: B, mut fold: F) -> B {
         loop {
             for row in self.rows {
@@ -445,8 +452,8 @@ impl<'a> Iterator for Iter<'a> {
 
 impl ExactSizeIterator for Iter<'_> {}
 
-/// What drivers, nodes and observers need to know of each new batch, so that they don't read all
-/// its rows.
+/// Counts of a batch's leases by holder, and a list of those with an own expiration. Drivers, nodes
+/// and observers need these for each new batch, and would otherwise have to read all its rows.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Summary {
     /// The counts of each node, by its index in the dictionary. Nodes without leases may be
@@ -537,7 +544,8 @@ mod tests {
         GroupId::new(GroupKind::Table, (number / 10).into(), (number % 10).into()).unwrap()
     }
 
-    /// The bits of `kind` are the flags, whether there is an own expiration, and the holder.
+    /// Builds a test row. The bits of `kind` select its flags, whether it has an own expiration,
+    /// and its holder.
     fn row(number: u8, kind: u8) -> Row {
         let time = HybridTimestamp::MIN;
         let own = (kind & 4 > 0).then_some(time);

@@ -50,9 +50,9 @@ pub struct Shape {
 /// When leases were granted.
 #[derive(Clone, Copy, Debug)]
 pub enum Starts {
-    /// With their table.
+    /// The leases of a table were granted together, when it was created.
     ByTable,
-    /// When their holder started.
+    /// The leases of a node were granted together, when it started.
     ByHolder,
     /// Each at a random time.
     Independent,
@@ -62,12 +62,13 @@ pub enum Starts {
     AfterRestart(u64),
 }
 
-/// How logical parts follow each other, in the order of the groups.
+/// How the logical parts of timestamps are generated, going through the leases in the order of
+/// their groups.
 #[derive(Clone, Copy, Debug)]
 pub enum Logicals {
     /// All have this value.
     Constant(u16),
-    /// One counter.
+    /// All leases take their value from one counter.
     Counter {
         /// What the counter adds for each lease.
         step: u64,

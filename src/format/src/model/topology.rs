@@ -1,4 +1,5 @@
-//! The nodes that are up, and the replicas of groups.
+//! The two inputs from which a driver chooses a leaseholder: the [`Topology`] says which nodes are
+//! up, and an [`Assignment`] says which nodes have a replica of a partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use crate::model::ids::{Incarnation, NodeId, NodeName};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     nodes: BTreeMap<NodeName, NodeId>,
-    /// The ids of the nodes that are up, for fast searches. A driver needs several for each lease
-    /// that it decides about.
+    /// The id of each node that is up, by its name. It is a hash map because a driver looks up
+    /// several names for each lease that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
-    /// Nodes that are not up, because they have announced their end.
+    /// Nodes that have announced that they are shutting down. They don't count as up.
     leaving: BTreeMap<NodeName, NodeId>,
 }
 
@@ -40,18 +41,18 @@ impl Topology {
         self.nodes.insert(node.name, node.id);
     }
 
-    /// Removes a node that has announced its end.
+    /// Records that a node has announced its shutdown. From then on it does not count as up.
     pub fn set_leaving(&mut self, node: Incarnation) {
         self.remove_node(&node.name);
         self.leaving.insert(node.name, node.id);
     }
 
-    /// Whether a node is not up because it has announced its end.
+    /// Whether this incarnation has announced its shutdown, and therefore does not count as up.
     pub fn is_leaving(&self, node: &Incarnation) -> bool {
         self.leaving.get(&node.name) == Some(&node.id)
     }
 
-    /// The names of the nodes that are not up because they have announced their end.
+    /// The names of the nodes that have announced their shutdown.
     pub fn leaving(&self) -> impl Iterator<Item = &NodeName> {
         self.leaving.keys()
     }

@@ -70,12 +70,13 @@ pub enum Primary {
     Held(Lease),
     /// No node is certain to hold a lease at that time.
     NotHeld,
-    /// Leases of that time may be missing. Try again when the safe time has reached it.
+    /// The batch may not have the leases of that time yet. Try again once the safe time, up to
+    /// which all writes are known, has reached it.
     Unknown,
 }
 
-/// Returns the primary of a group at a time. `batch` has all leases up to `safe_time`; `max_skew`
-/// in ms.
+/// Returns the leaseholder of a group at the time `at`, allowing for clocks that differ by up to
+/// `max_skew`. `batch` must contain all leases that were stored up to `safe_time`.
 pub fn primary(
     batch: &LeaseBatch,
     max_skew: Duration,
@@ -93,9 +94,9 @@ pub fn primary(
     }
 }
 
-/// Returns the node to send a group's requests to at a time: the holder until the expiration, then
-/// the successor that the lease names. Without one it is still the holder, or the node that is
-/// offered the next lease. `None` if the group has no lease.
+/// Returns the node to send a group's requests to at the time `at`. That is the node named as the
+/// lease's holder, even if it has not accepted the lease yet. After the expiration it is the
+/// successor, if the lease names one. `None` if the group has no lease.
 ///
 /// Unlike [`primary`] this promises nothing: the node itself decides whether it serves.
 pub fn route(batch: &LeaseBatch, group: GroupId, at: HybridTimestamp) -> Option<&NodeName> {

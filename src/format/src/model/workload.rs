@@ -15,8 +15,9 @@ use crate::model::row::Row;
 /// A named batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Workload {
-    /// 25,000 leases at most 5 s old, half of them with a candidate. The batch is fitted to the two
-    /// sizes in Apache Ignite's ticket IGNITE-23496, which has no leases.
+    /// 25,000 leases at most 5 s old, half of them with a candidate. Apache Ignite's ticket
+    /// IGNITE-23496 gives the size of a batch in two formats, but not its leases. This batch is
+    /// constructed to have the same two sizes.
     Reference,
     /// 25,000 leases at most ten days old, all accepted and on the common expiration.
     Steady,
@@ -128,8 +129,8 @@ pub struct WorkloadConfig {
     pub age: u64,
     /// The leases of a table start within this time, milliseconds. With 1 they start together.
     pub start_spread: u64,
-    /// Leases in a thousand that are new, not accepted, denied, or have an own expiration or a
-    /// start with a logical part.
+    /// How many leases in a thousand are irregular: new, not accepted, denied, with an own
+    /// expiration, or with a logical part in their start.
     pub churn: Option<u64>,
     /// Whether node1 failed an hour ago.
     pub failover: bool,

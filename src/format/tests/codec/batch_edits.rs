@@ -10,7 +10,8 @@ use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
 use proptest::prelude::*;
 
-/// Number and restarts of the holder, expiration, accepted.
+/// A generated lease: the holder's node number, how often that node has restarted, the expiration,
+/// and whether the lease is accepted.
 type Draft = (u64, u64, u64, bool);
 
 #[derive(Clone, Debug)]
@@ -51,7 +52,8 @@ proptest! {
         for edit in edits {
             let before = batch.clone();
             if let Some(common) = edit.common {
-                // A lease with this expiration as its own would have to be edited too.
+                // If a lease had the new common expiration as its own one, `set_common_expiration`
+                // would require an edit of that lease too.
                 let common = ts(common);
                 let is_used = batch.rows().iter().any(|row| row.own_expiration() == Some(common));
                 if !is_used {

@@ -33,7 +33,8 @@ fn patched(offset: usize, patch: &[u8]) -> Vec<u8> {
 fn assert_rejected(bytes: &[u8], offset: usize, field: &str) {
     let error = codec::decode_as(Format::Naive, bytes).unwrap_err();
     assert_eq!((error.offset, error.field), (offset, field), "{error}");
-    // Automatic detection takes it for no other format.
+    // With automatic detection of the format, the bytes are rejected too, and not read as another
+    // format.
     assert!(codec::decode(bytes).is_err());
 }
 

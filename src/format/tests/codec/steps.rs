@@ -79,7 +79,8 @@ fn samples_are_read_back_from_each_shown_layout() {
     }
 }
 
-/// The writer of the steps is independent of that of `compact`, and has no fast paths.
+/// The encoder in `steps` is independent of the `compact` encoder and has no fast paths, so it
+/// serves as the reference for those fast paths.
 #[test]
 fn compact_has_the_same_bytes_for_all_lengths_of_numbers() {
     for nodes in [3, 8, 9, 127, 128, 300] {
@@ -191,7 +192,8 @@ fn with_commas(number: usize) -> String {
     }
 }
 
-/// A chart with a horizontal bar for the bytes, which a pale one for the saving continues.
+/// Draws a chart with one horizontal bar for the size of each layout. A pale extension of the bar
+/// shows the bytes that the step has saved.
 fn draw(title: &str, bars: &[Bar]) -> String {
     const WIDTH: i32 = 880;
     const LINE_HEIGHT: i32 = 24;

@@ -22,7 +22,9 @@ fn encoded_batches_equal_the_vectors() {
                     let written = written.unwrap();
                     assert_ne!(written, expected, "{name}: not a tie");
                     assert_eq!(codec::decode(&written).unwrap().batch, batch, "{name}");
-                    // The choice of the reference implementation is decoded, but not written.
+                    // Where two expirations are equally frequent, Ignite has chosen another common
+                    // one than we do. Its bytes must decode, and encoding them again must give our
+                    // bytes.
                     let decoded = codec::decode(&expected).unwrap().batch;
                     assert_eq!(codec::encode(format, &decoded).unwrap(), written, "{name}");
                 }

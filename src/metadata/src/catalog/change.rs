@@ -1,5 +1,5 @@
-//! [`CatalogChange`]: the differences between two versions of the cluster record, for logs and
-//! observers.
+//! [`CatalogChange`]: the differences between two versions of the cluster record, such as a new
+//! table or a drained node. They are used to log and to report what has changed.
 
 use leasehold_format::model::ids::NodeName;
 use serde_json::{Map, Value};

@@ -13,7 +13,7 @@ use crate::catalog::setting::to_text;
 /// Identifies a command among those of all drivers.
 pub type CommandId = u64;
 
-/// The answer to a command.
+/// The result that a driver returns for an [`AdminCommand`].
 pub type Answer = Result<AdminResult, AdminError>;
 
 /// A command to a driver.
@@ -92,13 +92,13 @@ impl fmt::Display for RecordChange {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeCommand {
-    /// Move its leases to other nodes.
+    /// Move the node's leases to other nodes. It keeps its replicas.
     Drain,
     /// End a drain, or a removal that is not complete.
     Resume,
-    /// Add it to the cluster.
+    /// Add the node to the cluster. It gets replicas when its process connects.
     Add,
-    /// Move its replicas and leases to other nodes, and take it out of the cluster.
+    /// Move the node's replicas and leases to other nodes, and take it out of the cluster.
     Remove,
 }
 

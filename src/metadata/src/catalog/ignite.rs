@@ -8,21 +8,22 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
-/// A Raft follower begins an election if its timer expires after this time without a leader. This
-/// and the next two are defaults of `NodeOptions` and `RaftOptions`, which Ignite's configuration
-/// can't change.
+/// A Raft follower in Ignite begins an election if its timer expires after this time without a
+/// leader. Like `MAX_ELECTION_TIMER` and `RAFT_HEARTBEAT`, it is a default of `NodeOptions` and
+/// `RaftOptions`, which Ignite's configuration can't change.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// The timer repeats after a random time from the election time-out up to this one.
 const MAX_ELECTION_TIMER: Duration = ELECTION_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// A tenth of the election time-out.
+/// Interval of a Raft leader's heartbeats: a tenth of the election time-out.
 const RAFT_HEARTBEAT: Duration = Duration::from_millis(120);
 
 /// Median time of an election with three voters.
 pub(super) const MEDIAN_ELECTION: Duration = Duration::from_millis(1_500);
 
-/// The longest `detection` of a simulation.
+/// The times that are derived from Ignite's timers are cut off here, at the highest `detection`
+/// that a simulation accepts.
 const MAX_SIMULATED: Duration = Duration::from_secs(600);
 
 /// What Ignite's REST API shows of a cluster. The default stands for a cluster of which this is not
@@ -35,7 +36,7 @@ pub struct IgniteCluster {
     pub voters: Vec<NodeName>,
     /// Whether the leaseholders are a guess, because the API does not show them.
     pub has_assumed_holders: bool,
-    /// The timers that are no settings of a simulation.
+    /// The timers of Ignite's configuration for which leasehold has no setting of its own.
     pub timers: IgniteTimers,
 }
 
@@ -89,12 +90,13 @@ impl IgniteTimers {
         3 + 2 * u64::from(self.suspicion_multiplier) * bits
     }
 
-    /// The shortest and the longest time from a crash until the node has left the topology. A
-    /// median that differs from [`detection`](Self::detection) stands for another ping interval.
+    /// The shortest and the longest time from a crash until the node has left the topology. If
+    /// `median` differs from [`detection`](Self::detection), the ping interval is assumed to differ
+    /// in the same proportion.
     ///
     /// In each interval each node pings one other node, in a shuffled order (ScaleCube's
-    /// `FailureDetectorImpl`). The longest time has the wait for the first ping that 95 % of
-    /// crashes do not exceed.
+    /// `FailureDetectorImpl`). So the wait for the first ping varies, and the longest time is
+    /// chosen to cover 95 % of crashes.
     pub fn detection_range(&self, nodes: u32, median: Duration) -> [Duration; 2] {
         let ping = Duration::from_millis(2 * median.millis() / self.half_intervals(nodes));
         let pings = match nodes {

@@ -88,7 +88,8 @@ pub enum Availability {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberStates {
     nodes: BTreeMap<NodeName, Entry>,
-    /// How often the entries of forgotten nodes were deleted.
+    /// How often the entries of forgotten nodes were deleted. A merge of two cluster records
+    /// compares it, so that deleted entries don't come back.
     #[serde(default)]
     deletions: u32,
 }
@@ -100,14 +101,15 @@ struct Entry {
     /// How often the node has joined.
     joins: u32,
     presence: Presence,
-    /// For how long the node has been down while a driver was active. It lags behind that driver's
-    /// count.
+    /// For how long the node has been down while a driver was active. The driver stores it only
+    /// now and then, so it can be less than the driver's own count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "down_ms", with = "as_millis")]
     down: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     availability_zone: Option<AvailabilityZone>,
-    /// How often the three fields above have changed. It orders the entries of two records.
+    /// How often `presence`, `down` and `availability_zone` have changed. A merge of two cluster
+    /// records uses it to find the newer entry.
     changes: u32,
 }
 
@@ -172,7 +174,8 @@ impl MemberStates {
         self.get(name).unwrap_or_default()
     }
 
-    /// The state that a node has while it is up.
+    /// The state that commands have set for a node, regardless of whether it is replaced or
+    /// forgotten because it is down. `None` for an unknown node.
     #[inline]
     pub fn state_when_up(&self, name: &str) -> Option<MemberState> {
         Some(self.nodes.get(name)?.state)
@@ -185,7 +188,7 @@ impl MemberStates {
             .map(|(name, member)| (name, member.effective_state()))
     }
 
-    /// The nodes with a state.
+    /// The names of the nodes that are in this state.
     pub fn with_state(&self, state: MemberState) -> impl Iterator<Item = &NodeName> {
         self.iter()
             .filter_map(move |(name, own_state)| (own_state == state).then_some(name))
@@ -332,13 +335,17 @@ impl MemberStates {
         }
     }
 
-    /// Sets a state that commands lead to.
+    /// Sets the state of a node as a command does, and adds the node if it is unknown. Use
+    /// [`replace`](Self::replace) and [`forget`](Self::forget) for the two states of a node that is
+    /// down.
     pub fn set(&mut self, name: &NodeName, state: MemberState) {
         self.nodes.entry(name.clone()).or_default().state = state;
     }
 
-    /// Adds the joins that only another version has, because those nodes may hold leases. If both
-    /// versions have the same commands, also adds its completed removals.
+    /// Merges the members of another version of the cluster record into these, after the store has
+    /// lost writes. Nodes that have joined only in `other` are added, because they may hold leases.
+    /// If both versions have the same commands, the removals that `other` has completed are taken
+    /// too.
     pub(super) fn merge(&mut self, other: &Self, has_same_commands: bool) {
         use MemberState::{Joining, Member, Removed, Removing};
 
@@ -424,7 +431,8 @@ impl MemberStates {
     }
 }
 
-/// The first of `count` groups, for a message.
+/// Lists the first few of `groups` for a message. `count` is the total number, and the list ends
+/// with `…` if it shows fewer.
 pub fn list_groups(groups: &[GroupId], count: usize) -> String {
     let listed = groups
         .iter()

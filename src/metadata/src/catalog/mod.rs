@@ -1,8 +1,10 @@
-//! What all drivers of a cluster share: tables, members, replicas and settings.
+//! What all drivers of a cluster share: tables, members, replicas and settings. From these, a
+//! driver knows which partitions need a lease, and which nodes may get it.
 //!
-//! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and
-//! [`Catalog::apply`] gives the next. Only drivers store that, by compare-and-set (`record_sync.rs`
-//! of the driver), in the simulator as in a process.
+//! The store keeps them in one value, the [`ClusterRecord`]. A [`Catalog`] is one version of that
+//! record in decoded form, and [`Catalog::apply`] gives the next version after a command. Only
+//! drivers store such a version, by compare-and-set (`record_sync.rs` of the driver), in the
+//! simulator as in a real process.
 
 pub mod change;
 pub mod command;
@@ -39,8 +41,8 @@ use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::tables::Tables;
 use crate::catalog::timings::{Waits, earlier_generation_wait};
 
-/// A record with what follows from it: its encoding, its parsed settings, and the replicas of its
-/// groups.
+/// One version of the cluster record, together with what is derived from it: its encoding, its
+/// parsed settings, and the replicas of its groups.
 #[derive(PartialEq, Debug)]
 pub struct Catalog {
     record: ClusterRecord,
@@ -50,7 +52,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The catalog of a record that was decoded, or made of a configuration.
+    /// Creates the catalog of a cluster record that was decoded before, or built from a valid
+    /// configuration.
     ///
     /// The record is not validated, so use [`decode`](Self::decode) for one from outside.
     ///
@@ -79,7 +82,7 @@ impl Catalog {
         }
     }
 
-    /// Decodes a stored record.
+    /// Decodes and validates a stored cluster record.
     ///
     /// # Errors
     /// If it is damaged, or of another build.
@@ -99,7 +102,8 @@ impl Catalog {
         })
     }
 
-    /// The catalog of another version. It shares the computed replicas, if these are the same.
+    /// Creates the catalog of another version of the cluster record. It shares the computed
+    /// replicas with `self` if their placement is unchanged.
     #[must_use]
     pub fn with_record(&self, record: ClusterRecord) -> Self {
         // Most versions differ only in their members or tables, and parsing the settings takes
@@ -115,23 +119,23 @@ impl Catalog {
         next
     }
 
-    /// The record.
+    /// The cluster record from which this catalog was made.
     pub const fn record(&self) -> &ClusterRecord {
         &self.record
     }
 
-    /// Its value in the store.
+    /// The cluster record as the store has it. A compare-and-set expects these bytes.
     pub const fn encoded(&self) -> &Arc<[u8]> {
         &self.encoded
     }
 
-    /// The settings.
+    /// The parsed settings, which all drivers of the cluster follow.
     pub const fn settings(&self) -> &ClusterSettings {
         &self.settings
     }
 
-    /// How long the next active driver waits for the leases of an earlier generation. `None` if one
-    /// has done so.
+    /// How long the next active driver must wait for the leases of an earlier generation to expire.
+    /// `None` if there is no such generation, or a driver has completed that wait.
     pub fn earlier_generation_wait(&self) -> Option<Duration> {
         let timings = self.settings.timings;
         let wait = earlier_generation_wait(self.record.earlier_lease?, timings.max_skew);
@@ -158,7 +162,7 @@ impl Catalog {
         &self.record.tables
     }
 
-    /// The nodes.
+    /// All nodes with their states, including those that are joining or were removed.
     pub const fn members(&self) -> &MemberStates {
         &self.record.members
     }
@@ -229,7 +233,8 @@ impl Catalog {
         objects
     }
 
-    /// Whether the groups that both have also have the same replicas.
+    /// Whether both catalogs place replicas in the same way, so that each group which exists in
+    /// both has the same replicas.
     pub fn has_placement_of(&self, other: &Self) -> bool {
         self.placement == other.placement && self.record.pinned == other.record.pinned
     }
@@ -244,15 +249,17 @@ impl Catalog {
             .collect()
     }
 
-    /// The record with other members.
+    /// A copy of the cluster record with these members. Replicas that are not placed by hash are
+    /// adapted to them.
     pub fn with_members(&self, members: MemberStates) -> ClusterRecord {
         let mut record = self.record.clone();
         record.set_members(members);
         record
     }
 
-    /// The version after a command. `availability` is the driver's judgement of each node. Each
-    /// partition of a new table or of a removed node gets a replica that can take its lease.
+    /// Returns the version of the cluster record after a command. `availability` is the driver's
+    /// judgement of each node. Each partition of a new table or of a removed node gets a replica
+    /// that can take its lease.
     ///
     /// # Errors
     /// If the command is invalid, or not possible in this version.
@@ -326,7 +333,8 @@ impl Catalog {
 
     /// The nodes with replicas that can take leases, ascending.
     fn usable_nodes(&self, availability: &dyn Fn(&NodeName) -> Availability) -> Vec<NodeName> {
-        // This version can have a drain that the driver has only just read.
+        // The member state is checked too, because `availability` may not reflect a drain that the
+        // driver has only just read.
         let is_usable = |node: &&NodeName| {
             availability(node) == Availability::TakesLeases
                 && self.members().of(node) == MemberState::Member
@@ -334,9 +342,9 @@ impl Catalog {
         self.nodes().iter().filter(is_usable).cloned().collect()
     }
 
-    /// This version, in which each of these groups has a replica that can take its lease. If the
-    /// hash has chosen only other nodes, one replica is pinned to a usable node instead. Nothing
-    /// changes if no node is usable.
+    /// Makes sure that each of these groups has a replica that can take its lease. If the hash has
+    /// chosen only other nodes, one replica is replaced by a usable node, and the group is pinned
+    /// to that choice. Nothing changes if no node is usable.
     fn with_usable_replicas(
         self,
         groups: Vec<GroupId>,

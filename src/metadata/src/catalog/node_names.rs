@@ -1,4 +1,5 @@
-//! The names of nodes in messages.
+//! Names of nodes: the numbered names of simulated nodes, and the list of names in the error for an
+//! unknown one.
 
 use std::collections::BTreeSet;
 

@@ -8,11 +8,13 @@ use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeName};
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::topology::{AssignedReplica, Assignment};
 
-/// Groups of one slot have the same replicas.
+/// Each group is hashed to one of this many slots. The groups of one slot have the same replicas,
+/// so these are computed only once.
 const SLOTS: u64 = 16_384;
 
-/// Number of slots that are allocated together. A small cluster uses few slots, and each change of
-/// its record needs new ones.
+/// Number of slots that are allocated together. Allocating all at once would be wasteful, because a
+/// small cluster uses few of them, and each new version of its cluster record creates a new
+/// `Placement`.
 const SLOTS_PER_PAGE: usize = 64;
 
 /// The replicas of consecutive slots. Each is computed on first use.
@@ -29,13 +31,14 @@ pub(super) struct Placement {
     seed: u64,
     pub nodes: Vec<NodeName>,
     replicas: usize,
-    /// Of the names of the nodes.
+    /// The hash of each node's name, in the order of `nodes`.
     hashes: Vec<u64>,
     /// For each node, the index of the first node in its availability zone.
     zones: Vec<usize>,
     /// Each page is allocated on first use.
     pages: Vec<OnceLock<Box<SlotPage>>>,
-    /// Each distinct set, by the indexes of its nodes. Slots share them.
+    /// Each distinct set of replicas, by the indexes of its nodes, so that slots with the same
+    /// nodes share the memory.
     sets: Mutex<BTreeMap<Vec<usize>, Arc<[AssignedReplica]>>>,
 }
 
@@ -145,8 +148,10 @@ impl Placement {
         replicas.into()
     }
 
-    /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one
-    /// if the hash chooses it, and so does a node of an availability zone that has fewer replicas.
+    /// Adapts the replicas of a pinned group (one that is not placed by hash) after the nodes have
+    /// changed from those of `before`. Replicas on nodes that are gone are replaced. A new node
+    /// replaces a replica if the hash chooses it for this group, and so does a node of an
+    /// availability zone that has fewer replicas.
     pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[AssignedReplica]>, before: &Self) {
         let hashed = self.replicas(group);
         let is_in = |placement: &Self, replica: &AssignedReplica| {

@@ -1,4 +1,9 @@
 //! [`ClusterRecord`]: the tables, members and settings of a cluster, as the store keeps them.
+//! "Record" in this file always means this cluster record.
+//!
+//! Each command of an administrator makes a new *version* of it. The record lists its latest
+//! versions, so that a driver can notice when the store has lost some, and repair it with
+//! [`ClusterRecord::merge`].
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,9 +34,9 @@ use crate::json::to_json;
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterRecord {
-    /// Its id and generation.
+    /// The cluster's id and generation.
     pub identity: ClusterIdentity,
-    /// Where its nodes come from.
+    /// Whether the cluster is simulated, real or imported.
     pub kind: ClusterKind,
     /// Determines the placement of replicas.
     pub seed: u64,
@@ -39,12 +44,12 @@ pub struct ClusterRecord {
     pub replicas: u32,
     /// Whether the replicas are a guess, because a dump has none.
     pub has_assumed_replicas: bool,
-    /// What else an import knows of the cluster.
+    /// For a cluster that was imported from Ignite: its zone names, voters and timers.
     #[serde(default, skip_serializing_if = "IgniteCluster::is_unknown")]
     pub ignite: IgniteCluster,
     /// The tables and zones.
     pub tables: Tables,
-    /// The nodes.
+    /// All nodes with their states, including those that are joining or were removed.
     pub members: MemberStates,
     /// While nodes may hold leases of an earlier generation: the longest lease interval that those
     /// can have. The active driver lowers it while it waits for them, so that the next one waits
@@ -52,17 +57,19 @@ pub struct ClusterRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "earlier_lease_ms", with = "as_millis")]
     pub earlier_lease: Option<Duration>,
-    /// Longer timings whose leases may still be valid. The key `lease/waits` has them too, but it
-    /// can be deleted with the leases. The active driver removes them when the leases have
+    /// After the lease interval or the maximum skew was lowered: the previous values, while leases
+    /// that were given with them may still be valid. The key `lease/waits` has them too, but it
+    /// can be deleted with the leases. The active driver removes them when those leases have
     /// expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_timings: Option<ReplacedTimings>,
     /// Whether this is a restored copy with a new id, on which no real driver has started yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unused_copy: bool,
-    /// The settings.
+    /// The settings that are stored with the cluster, not yet parsed.
     pub settings: StoredSettings,
-    /// The limits. They are stored only if a simulation has lowered them.
+    /// Limits that are the same in every real cluster. They are stored only if a simulation has
+    /// lowered them.
     #[serde(default, skip_serializing_if = "FixedLimits::are_default")]
     pub limits: FixedLimits,
     /// The groups whose replicas are not placed by hash, because they were imported or moved.
@@ -77,16 +84,17 @@ pub struct ClusterRecord {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterKind {
-    /// From a scenario.
+    /// The nodes are simulated, as a scenario describes them.
     #[default]
     Simulated,
-    /// They are processes that have connected.
+    /// The nodes are real processes, which join when they connect.
     Real,
-    /// From a cluster of Ignite, or its dump.
+    /// The nodes were imported from a cluster of Ignite, or from its dump.
     Imported,
 }
 
-/// A version of the record. A restored store uses revisions again, so these can't identify it.
+/// Identifies a version of the cluster record. The store's revision can't do that, because a
+/// restored store uses revisions again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct RecordVersion {
     /// Number of commands since the creation.
@@ -99,7 +107,8 @@ pub struct RecordVersion {
     pub last_table: i32,
 }
 
-/// The begin of a stored record: a first field with the CRC-32 of all bytes after it.
+/// The first bytes of a stored cluster record: the opening brace, and a JSON field with the CRC-32
+/// of `rest`, the bytes after it.
 fn checksum_field(rest: &[u8]) -> Vec<u8> {
     format!(r#"{{"crc32":"{:08x}","#, crc32fast::hash(rest)).into_bytes()
 }
@@ -118,9 +127,10 @@ impl ClusterRecord {
         parts.is_some_and(|(field, rest)| field == checksum_field(rest))
     }
 
-    /// Makes this the record of a cluster that is brought back at a time. The cluster has had no
-    /// lease interval above `longest_lease` since this record was stored. Without it, any valid one
-    /// is assumed.
+    /// Begins a new generation at `time`, for a cluster that is restored or created again. Its
+    /// first driver will wait for the leases of the old generation. `longest_lease` is the longest
+    /// lease interval that the cluster has had since this record was stored. Without it, the
+    /// longest valid one is assumed.
     pub fn begin_generation(&mut self, time: WallTime, longest_lease: Option<Duration>) {
         self.identity.generation = time
             .millis()
@@ -132,7 +142,8 @@ impl ClusterRecord {
         inject!(EarlierGenerationIgnored, self.earlier_lease = None);
     }
 
-    /// Keeps the `old` lease interval and maximum skew, if the `new` settings lower one of them.
+    /// If the `new` settings lower the lease interval or the maximum skew, notes the `old` values
+    /// in `replaced_timings`, because leases that were given with them are still valid.
     pub(crate) fn keep_replaced_timings(&mut self, old: &ClusterSettings, new: &ClusterSettings) {
         let is_lowered = new.timings.lease_interval < old.timings.lease_interval
             || new.timings.max_skew < old.timings.max_skew;
@@ -168,7 +179,8 @@ impl ClusterRecord {
         self.history.back().copied().unwrap_or_default()
     }
 
-    /// Makes this the version after the record with the encoding `parent`, or the first one.
+    /// Appends a version for `command` to the history. `parent` is the encoded cluster record that
+    /// this one replaces, and is empty for a new cluster.
     pub fn add_version(&mut self, command: CommandId, parent: &[u8]) {
         self.history.push_back(RecordVersion {
             number: self
@@ -184,7 +196,7 @@ impl ClusterRecord {
         }
     }
 
-    /// Checks a decoded record.
+    /// Checks that a driver can follow a cluster record that was read from the store.
     pub(super) fn validate(&self) -> Result<(), InvalidRecord> {
         self.tables.validate()?;
         let numbers = self.history.iter().map(|version| version.number);
@@ -212,7 +224,8 @@ impl ClusterRecord {
                 &serde_json::json!({ "limits": self.limits }),
             )?;
         }
-        // The batches of an imported cluster can be read although it can't be simulated.
+        // The remaining checks are only for real clusters. An imported cluster may have settings
+        // that no driver accepts, and its batches must still be readable.
         if self.kind != ClusterKind::Real {
             return Ok(());
         }
@@ -241,7 +254,9 @@ impl ClusterRecord {
                 .all(|version| version.number != other.number || *version == other)
     }
 
-    /// What the store must have if it has `stored`, and a driver has seen this record there.
+    /// Repairs the cluster record after the store may have lost writes. `self` is the record that a
+    /// driver has seen in the store earlier, and `stored` is the one that it finds now. Returns the
+    /// record that the store should have.
     ///
     /// If the store has lost commands and accepted others since, the lost ones stay lost. Their
     /// table ids and their nodes are kept in any case. A later generation takes nothing from an
@@ -268,8 +283,8 @@ impl ClusterRecord {
         merged
     }
 
-    /// Replaces the members, and fits the pinned replicas to them. A group that loses all of these
-    /// is placed by hash again.
+    /// Replaces the members, and adapts the replicas of the pinned groups (those not placed by
+    /// hash) to them. A group that is left without replicas is placed by hash again.
     pub(super) fn set_members(&mut self, members: MemberStates) {
         if self.pinned.is_empty() || self.members == members {
             self.members = members;

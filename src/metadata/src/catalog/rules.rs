@@ -17,7 +17,8 @@ use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION};
 use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::timings::Timings;
 
-/// What it means if a model [misreads](Rules::misreads) a batch.
+/// The explanation that a report prints if the real nodes of a model would
+/// [misread](Rules::misreads) a batch.
 pub const MISREAD_EXPLANATION: &str = "Ignite 3.1.0 reads wrong leaseholders from a batch with more than 8 node ids \
     under at most 8 names (IGNITE-28013). That is not simulated.";
 
@@ -155,14 +156,15 @@ impl Default for Rules {
     }
 }
 
-/// The names under which the operator of a cluster changes the terms of an outage.
+/// For each part of an outage, the names of the settings that determine its length in the
+/// configuration of a model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct ConfigurationKeys {
     /// Time until a node that is down leaves the topology.
     pub detection: &'static [&'static str],
-    /// Time until its leases expire.
+    /// Time until the leases of a node that is down expire.
     pub rest_of_lease: &'static [&'static str],
-    /// Time until they have expired on every clock.
+    /// Time until expired leases have expired on every clock.
     pub skew: &'static [&'static str],
     /// Time until the next lease is served.
     pub negotiation: &'static [&'static str],
@@ -205,7 +207,7 @@ impl Model {
         }
     }
 
-    /// Its rules.
+    /// The rules by which the driver of this model works.
     #[inline]
     pub const fn rules(self) -> Rules {
         match self {
@@ -219,7 +221,7 @@ impl Model {
         matches!(self, Self::Ignite3)
     }
 
-    /// Its settings for the terms of an outage.
+    /// The names of the settings that determine each part of an outage in this model.
     pub const fn configuration_keys(self) -> ConfigurationKeys {
         match self {
             Self::Leasehold => ConfigurationKeys {
@@ -264,7 +266,8 @@ impl Model {
                 drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
                 format: Format::CompactV1,
                 retain: Duration::from_secs(3_600),
-                // Its holders already allow for the maximum skew.
+                // Ignite's holders stop serving one maximum skew early, so a forecast need not
+                // subtract it again.
                 assumes_equal_clocks: true,
                 max_request_bytes: None,
                 quota_bytes: None,

@@ -101,7 +101,7 @@ impl ClusterSettings {
 /// The settings of a stored cluster. Keys and values are those of a settings file.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct StoredSettings {
-    /// The settings that were given at some time.
+    /// The settings that a user has given explicitly, at the creation or later.
     pub chosen: Map<String, Value>,
     /// The settings that have their default.
     pub defaults: Map<String, Value>,
@@ -321,13 +321,14 @@ pub enum BalancePolicy {
     /// The number of leases: all nodes have the same share.
     #[default]
     Count,
-    /// The leader of its group, or a hash. Leases stay where they are.
+    /// No balancing. A new lease goes to the leader of its group or to a node chosen by hash, and
+    /// stays there.
     Off,
     /// The cost of the requests that the nodes serve.
     Load,
 }
 
-/// Formats by name.
+/// Serializes a `Format` as its name, for `#[serde(with)]`.
 mod format {
     use super::*;
 

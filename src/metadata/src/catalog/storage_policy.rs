@@ -12,8 +12,8 @@ use crate::catalog::limits::FixedLimits;
 pub struct StorageFormat {
     /// Format of whole batches.
     pub format: Format,
-    /// A batch is stored whole if it would be the delta with this number. With 1 there are no
-    /// deltas.
+    /// Number of batches from one snapshot to the next: the batch that would be the delta with
+    /// this number is stored whole. With 1 there are no deltas.
     pub snapshot_every: u32,
 }
 
@@ -41,10 +41,10 @@ impl StorageFormat {
 /// How long history is kept, in cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetentionConfig {
-    /// Batches that a later one has replaced.
+    /// How long a batch stays readable after a later one has replaced it.
     pub batches: Duration,
-    /// Single size records, before they are merged. They are kept at least as long as their
-    /// batches.
+    /// How long individual size records are kept before only their sums remain. They are kept at
+    /// least as long as their batches.
     pub sizes: Duration,
     /// Interval at which expired history is deleted.
     pub cleanup_interval: Duration,
@@ -72,11 +72,13 @@ pub struct Retention {
 /// History that has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpiredHistory {
-    /// The batches that were replaced before this time.
+    /// The batches that were replaced before this time can be compacted.
     pub batches: ClusterTime,
-    /// The size records written before this time are packed.
+    /// The size records written before this time lose their own keys, and are packed into larger
+    /// values.
     pub size_keys: ClusterTime,
-    /// The size records written before this time are merged.
+    /// The size records written before this time are replaced by their sums. `None` if none can be
+    /// that old.
     pub sizes: Option<ClusterTime>,
 }
 
@@ -96,12 +98,13 @@ impl Retention {
         }
         let interval = self.config.cleanup_interval;
         self.next_check = time + interval;
-        // The revision of a batch is found by its size record, also to delete it at the next check.
-        let rows = self.config.batches.saturating_add(interval);
-        let sizes = self.config.sizes.max(rows);
+        // A size record must keep its key for one interval longer than its batch is kept, because
+        // the next check uses it to find the revision to compact.
+        let size_keys_kept_for = self.config.batches.saturating_add(interval);
+        let sizes = self.config.sizes.max(size_keys_kept_for);
         Some(ExpiredHistory {
             batches: time - self.config.batches,
-            size_keys: time - rows,
+            size_keys: time - size_keys_kept_for,
             sizes: (time - ClusterTime::ZERO >= sizes).then(|| time - sizes),
         })
     }

@@ -19,7 +19,7 @@ pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(into = "StoredTables", try_from = "StoredTables")]
 pub struct Tables {
-    /// Ascending.
+    /// Ascending by kind and id, without overlaps.
     ranges: Vec<IdRange>,
     /// Id of the last table that was created; 0 if there was none. Ids are not used again.
     pub last_id: i32,
@@ -47,13 +47,14 @@ struct StoredTables {
     last_id: i32,
 }
 
-/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the
-/// first range of each kind has the names of its fields. The others take an eighth of that.
+/// The stored form of an [`IdRange`]. Each command stores the whole cluster record, and a cluster
+/// can have thousands of ranges. So only the first range of each kind has the names of its fields,
+/// and the others have a short form of an eighth of that size.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredRange {
-    /// Of the kind of the previous range: the number of unused ids since that range, the number of
-    /// ids, and the partitions.
+    /// A range of the same kind as the previous one. The numbers are the unused ids between the two
+    /// ranges, the ids in this range, and the partitions of each table or zone.
     Short(u32, u32, u32),
     Named(IdRange),
 }
@@ -65,8 +66,8 @@ impl From<Tables> for StoredTables {
         for range in tables.ranges {
             ranges.push(match previous {
                 Some(previous) if previous.kind == range.kind => {
-                    let gap = range.first.abs_diff(previous.last) - 1;
-                    StoredRange::Short(gap, range.len() as u32, range.partitions)
+                    let unused_ids = range.first.abs_diff(previous.last) - 1;
+                    StoredRange::Short(unused_ids, range.len() as u32, range.partitions)
                 }
                 _ => StoredRange::Named(range),
             });
@@ -88,9 +89,9 @@ impl TryFrom<StoredTables> for Tables {
         for range in stored.ranges {
             ranges.push(match range {
                 StoredRange::Named(range) => range,
-                StoredRange::Short(gap, count, partitions) => {
+                StoredRange::Short(unused_ids, count, partitions) => {
                     let previous = ranges.last().ok_or("the first range has no kind")?;
-                    let first = i64::from(previous.last) + 1 + i64::from(gap);
+                    let first = i64::from(previous.last) + 1 + i64::from(unused_ids);
                     IdRange {
                         kind: previous.kind,
                         first: to_id(first)?,

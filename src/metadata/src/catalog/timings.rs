@@ -1,4 +1,6 @@
-//! Timings of the lease protocol and the constraints between them.
+//! [`Timings`]: the times of the lease protocol, and the constraints between them. [`Waits`] are
+//! the three of them on which safety depends, from which a driver calculates how long to wait until
+//! other leases have expired.
 
 use std::time::Duration;
 
@@ -62,7 +64,8 @@ settings! {
 }
 
 impl Timings {
-    /// A fixed time, scaled to the lease interval and rounded up to a millisecond.
+    /// Shortens a built-in time-out in proportion if the lease interval is very short, and rounds
+    /// it up to a millisecond.
     #[inline]
     pub fn scaled(&self, time: Duration) -> Duration {
         scaled(time, self.lease_interval).ceil_millis()
@@ -75,7 +78,8 @@ impl Timings {
         (self.lease_interval / 2).floor_millis()
     }
 
-    /// Time between two renewals of steady leases: until the first tick at which they are due.
+    /// Time between two renewals while no lease changes: half the lease interval, rounded up to a
+    /// whole number of ticks.
     #[inline]
     pub fn renewal_interval(&self) -> Duration {
         let wait = self.lease_interval - self.due_within();
@@ -116,14 +120,16 @@ impl Timings {
 
     /// A lease interval that is long enough for a maximum clock skew.
     pub fn min_lease_interval(max_skew: Duration) -> Duration {
-        // The second one is for ticks of 500 ms, which a longer interval does not make longer.
+        // `short` is enough if the tick is a tenth of the interval. `long` is enough once the tick
+        // has reached 500 ms, where it stops growing with the interval.
         let short = max_skew
             .saturating_mul(5)
             .saturating_add(Duration::from_millis(1_250));
         let long = max_skew
             .saturating_mul(4)
             .saturating_add(Duration::from_secs(2));
-        // Below 2 s the allowance for the store is a quarter of the interval.
+        // Below 2 s, the time that is reserved for the store's reply is not 500 ms but a quarter of
+        // the interval, so a third formula applies.
         let scaled = (max_skew.saturating_mul(40) / 3).ceil_millis();
         if scaled < SHORT_LEASE {
             scaled
@@ -267,8 +273,9 @@ impl Timings {
                 format!("takeover must be at most {}", text(longest)),
             )?;
         }
-        // The other timings follow these two, so a formula would name values that the user has not
-        // set.
+        // If the lease interval is too short for the skew, the error says just that. The other
+        // timings are derived from these two, so the violated formula would name values that the
+        // user has not set.
         let given_skew = format!("max-skew = {}", text(skew));
         let check = |is_valid, formula| {
             let error = match Self::min_lease_interval(skew) {
@@ -316,12 +323,14 @@ impl Timings {
     }
 }
 
-/// The timings on which safety depends. Drivers store them, because their settings can differ.
+/// The three timings on which safety depends: they say how long a driver must wait before it may
+/// replace leases or another driver. The active driver stores them in `lease/waits`, because
+/// another driver can have shorter ones in its settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Waits {
-    /// No valid lease is longer.
+    /// The longest lease interval that a valid lease may have been given with.
     pub lease_interval: Duration,
-    /// No valid lease was given for a larger skew.
+    /// The largest maximum skew that a valid lease may have been given with.
     pub max_skew: Duration,
     /// The active driver relies on not being replaced within this time after a heartbeat.
     pub takeover: Duration,
@@ -338,7 +347,7 @@ impl Waits {
         }
     }
 
-    /// The larger value of each.
+    /// The larger value of each field; `self` if `other` is `None`.
     #[must_use]
     #[inline]
     pub fn max(self, other: Option<Self>) -> Self {
@@ -352,7 +361,8 @@ impl Waits {
         }
     }
 
-    /// After this time, each lease that was stored before it has expired on every clock.
+    /// How long a driver must wait until all leases that were stored before the wait have expired
+    /// on every clock.
     ///
     /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's
     /// clock may be behind.
@@ -383,12 +393,14 @@ pub struct ReplacedTimings {
     /// The largest skew that a valid lease may have been given for.
     #[serde(rename = "max_skew_ms", with = "as_millis")]
     pub max_skew: Duration,
-    /// The last version of the cluster record before the change. It tells equal changes apart.
+    /// The last version of the cluster record before the change. It distinguishes two changes that
+    /// have replaced the same values.
     pub version: u64,
 }
 
 impl ReplacedTimings {
-    /// The waits that their leases need. No lease depends on the takeover time.
+    /// The [`Waits`] that cover the leases which were given with these timings. The takeover time
+    /// is 0, because no lease depends on it.
     pub const fn waits(self) -> Waits {
         Waits {
             lease_interval: self.lease_interval,
@@ -407,8 +419,9 @@ pub fn earlier_generation_wait(lease: Duration, max_skew: Duration) -> Duration 
     lease + (lease / 4).floor_millis() + 2 * max_skew + MILLISECOND
 }
 
-/// The lease interval for which [`earlier_generation_wait`] is the rest of a wait that has lasted
-/// for `waited`, or slightly more. `lease` is the interval with which that wait began.
+/// Records the progress of the wait for an earlier generation as a shorter lease interval. The wait
+/// began with the interval `lease`, and has lasted for `waited`. [`earlier_generation_wait`] of the
+/// result is the rest of that wait, or slightly more.
 ///
 /// The wait contains five quarters of the interval, so only four fifths of `waited` are subtracted.
 /// The fifth is rounded down to a millisecond, so that the result can be stored exactly and the

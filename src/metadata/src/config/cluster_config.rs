@@ -109,7 +109,7 @@ impl ClusterConfig {
         MemberStates::new(&numbered_nodes(&self.node_names, self.cluster.nodes))
     }
 
-    /// The record of a new cluster, without settings.
+    /// The cluster record of a new cluster of this size. The caller still has to add the settings.
     pub fn new_record(&self) -> ClusterRecord {
         let mut record = ClusterRecord {
             seed: self.seed,

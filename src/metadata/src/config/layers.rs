@@ -1,4 +1,6 @@
-//! [`Settings`]: values with their origins, in layers over the defaults of a model.
+//! [`Settings`]: the values of settings, each with its origin. The values of one source, such as
+//! the stored cluster, a file or the flags, are a *layer*. Each layer overrides those before it,
+//! and the defaults of the model fill in the rest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +21,9 @@ use crate::config::ClusterConfig;
 pub enum Origin {
     /// Neither stored nor given: usually the default of the model.
     Assumed,
-    /// The stored cluster, which had it as a default.
+    /// The value is stored with the cluster, but was only a default at that time.
     StoredDefault,
-    /// The stored cluster, for which it was chosen.
+    /// The value is stored with the cluster, and a user had chosen it.
     Stored,
     /// A built-in scenario.
     BuiltIn,
@@ -206,8 +208,8 @@ impl Settings {
         serde_json::from_value(fields).map_err(|error| SettingError(error.to_string()))
     }
 
-    /// Lowers the values that are too high for the nodes, the zones or the timings of a later
-    /// layer.
+    /// Lowers values that no longer fit because a later layer has changed the nodes, the zones or
+    /// the timings. For example, a flag with a short lease interval also shortens a stored tick.
     fn fit_to_later_layers(&self, config: &mut ClusterConfig) {
         let ClusterConfig {
             model,
@@ -250,8 +252,9 @@ impl Settings {
         }
     }
 
-    /// The time of a setting. If a later layer has set a short lease interval, it is at most the
-    /// `usual` time of that setting, scaled to the interval.
+    /// Returns `time`, the value of the setting `name`. But if a later layer than that of the
+    /// setting has chosen a short lease interval, the result is at most the setting's `usual` time,
+    /// scaled down to that interval.
     pub fn fit_to_short_leases(
         &self,
         name: &str,

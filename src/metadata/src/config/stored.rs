@@ -10,7 +10,9 @@ use crate::catalog::setting::Scope;
 use crate::catalog::settings::StoredSettings;
 use crate::config::{ClusterConfig, Origin, Settings};
 
-/// What to store of a configuration. An assumed value counts as a default unless `is_unknown`.
+/// Selects the settings of a configuration that are stored with the cluster, and sorts them by
+/// whether a user has chosen them. A setting that was not given is stored as a default, unless
+/// `is_unknown` says that an import could not find its real value.
 pub fn to_stored(
     config: &ClusterConfig,
     origins: &Settings,
@@ -23,7 +25,7 @@ pub fn to_stored(
     };
     for key in ClusterConfig::keys() {
         let values = match (key.scope, origins.origin(key.name)) {
-            // The record has these itself.
+            // The cluster record has fields of its own for the nodes and the replicas.
             (Scope::Shape, _) if matches!(key.name, "nodes" | "replicas") => continue,
             (Scope::Shape, _) => &mut stored.chosen,
             (Scope::Process | Scope::World | Scope::Workload | Scope::Check, _) => continue,
@@ -38,7 +40,8 @@ pub fn to_stored(
     stored
 }
 
-/// The settings of a record, without the assumed ones.
+/// The settings of a cluster record as a layer that others can override. The values that an import
+/// has only assumed are left out.
 pub fn to_layer(record: &ClusterRecord) -> Settings {
     let mut layer = Settings::default();
     for (values, origin) in [
@@ -50,7 +53,8 @@ pub fn to_layer(record: &ClusterRecord) -> Settings {
         }
     }
     let mut names = record.members.names();
-    // A simulated node starts when it is added, and when the simulation continues.
+    // A simulation also starts the nodes that are joining or forgotten, so they count as nodes of
+    // the cluster.
     if record.kind != ClusterKind::Real {
         names.extend(record.members.with_state(MemberState::Joining).cloned());
         names.extend(record.members.with_state(MemberState::Forgotten).cloned());
@@ -70,9 +74,9 @@ pub fn to_layer(record: &ClusterRecord) -> Settings {
     layer
 }
 
-/// The settings with which a stored cluster continues. Only a flag or `--config` shortens a
-/// retention, or sets one where none is stored. A scenario does not: `check --save` writes a
-/// retention that was only assumed or drawn.
+/// Puts the `given` settings on top of the `stored` ones. Only a flag or `--config` can shorten a
+/// retention, or set one where none is stored. A scenario can't, because it might delete history by
+/// accident: `check --save` writes a retention into it that was only assumed or chosen at random.
 ///
 /// # Errors
 /// If a value has the wrong type.

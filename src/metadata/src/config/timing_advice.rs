@@ -23,7 +23,8 @@ const FLAGS: [&str; 4] = ["lease-interval", "max-skew", "detection", "replace-af
 /// A longer reason is split after its colon, so that it fits in 80 columns after `error: `.
 const MAX_REASON_WIDTH: usize = 73;
 
-/// What the timings of a cluster must fit, apart from each other.
+/// The properties of the network, the clocks and the processes that the timings of a cluster must
+/// allow for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Surroundings {
     /// Whether drivers and nodes are real processes.
@@ -42,8 +43,9 @@ impl Surroundings {
         clock_skew: Duration::ZERO,
     };
 
-    /// A takeover time must be above this, or a standby could miss the heartbeats without a fault.
-    fn heartbeat_gap(self, timings: &Timings) -> Duration {
+    /// The longest time between the arrivals of two heartbeats without any fault. The takeover time
+    /// must be longer, or a standby would replace a healthy driver.
+    fn max_time_between_heartbeats(self, timings: &Timings) -> Duration {
         let interval = timings.heartbeat.next_multiple_of(timings.tick);
         interval + (2 * self.delay_range).floor_millis()
     }
@@ -61,7 +63,7 @@ impl ClusterConfig {
         let timings = &self.timings;
         check_ranges(Self::keys().filter(|key| key.is_millis()), self)?;
         self.cluster_settings().validate_timings()?;
-        let gap = surroundings.heartbeat_gap(timings);
+        let gap = surroundings.max_time_between_heartbeats(timings);
         let reason = if self.needs_heartbeats_in_time() && timings.takeover <= gap {
             format!(
                 "takeover = {} must be above {}: with this heartbeat and network-delay, drivers would replace each other",
@@ -108,7 +110,7 @@ impl ClusterConfig {
             timings = timings.with_lease_interval(interval, skew);
         }
         if self.needs_heartbeats_in_time() {
-            let min = surroundings.heartbeat_gap(&timings) + MILLISECOND;
+            let min = surroundings.max_time_between_heartbeats(&timings) + MILLISECOND;
             timings.takeover = timings
                 .takeover
                 .max(min.next_multiple_of(Duration::from_millis(10)));

@@ -1,16 +1,18 @@
-//! [`Diagnosis`]: why groups were lost, and the steps of the timeline that show it. It has no say
-//! in when they were lost.
+//! [`Diagnosis`]: why some partitions stopped being served, and the steps of the timeline that show
+//! it. The detector asks for a diagnosis whenever it finds unserved partitions. The diagnosis only
+//! explains an outage, and never decides when it began.
 
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;
 
 use crate::catalog::duration::duration_text;
 use crate::catalog::rules::Model;
-use crate::outages::evidence::{DriverState, Evidence};
+use crate::outages::evidence::{DriverActivity, Evidence};
 use crate::outages::lapses::Lapse;
 use crate::outages::outage::{OutageCause, OutageStep, StepKind};
 
-/// A setting that governs the time of a step.
+/// A setting that determines when a step in the timeline of an outage happens. The step names it,
+/// so that an operator knows what to tune.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StepSetting {
     Detection,
@@ -25,21 +27,22 @@ pub(super) enum StepSetting {
 /// The observation from which a driver concludes that groups are not served.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Symptom<'a> {
-    /// Their stored leases have ended.
+    /// The stored leases of the groups have ended.
     Lapsed(&'a Lapse),
-    /// Their holder reports that its process did not run.
+    /// The holder of the groups reports that its process did not run for some time.
     Paused(&'a Incarnation),
-    /// Their holder reports expired leases, although the stored ones are valid.
+    /// The holder of the groups reports expired leases, although the stored ones are valid.
     MissedRenewal(&'a Incarnation),
-    /// Their holder has long confirmed no renewal.
+    /// The holder of the groups has not confirmed a renewal for a long time.
     Silent(&'a Incarnation),
-    /// Their holders had other leases than the store has.
+    /// The nodes had leases for the groups that the store does not have.
     LostWrites,
-    /// The previous driver has left them without an accepted lease.
+    /// The previous driver has left the groups without an accepted lease. `has_offers` says whether
+    /// it had stored offers for some of them.
     Inherited { has_offers: bool },
 }
 
-/// The cause of a loss, and the observations that show it.
+/// The reason why some groups stopped being served, and the observations that show it.
 #[derive(Clone, Debug)]
 pub(super) struct Diagnosis {
     pub cause: OutageCause,
@@ -47,13 +50,14 @@ pub(super) struct Diagnosis {
     pub holder: Option<Incarnation>,
     /// From this time on the groups were certainly not served.
     pub lapsed_at: ClusterTime,
-    /// Whether the groups may have been lost earlier than the driver can tell.
+    /// Whether the service may have stopped earlier than the driver can tell, so that the outage's
+    /// duration is only a lower bound.
     pub at_least: bool,
     pub steps: Vec<OutageStep>,
 }
 
 impl Evidence {
-    /// Explains why groups were lost at `from`.
+    /// Explains why groups have not been served since `from`.
     pub(super) fn diagnose(
         &self,
         symptom: Symptom<'_>,
@@ -111,8 +115,9 @@ impl Evidence {
         }
     }
 
-    /// If no batch was stored when the renewal was due, the cause is whatever has kept the driver
-    /// from that for the longest time. Otherwise the cause is the holder.
+    /// Explains why stored leases have ended. If the driver and the store were working when the
+    /// renewal was due, the cause is the holder. Otherwise it is lost writes, or whatever has kept
+    /// the driver from renewing for the longest time.
     fn diagnose_lapse(&self, lapse: &Lapse, from: ClusterTime, now: ClusterTime) -> Diagnosis {
         let mut steps = vec![self.step(
             lapse.renewed_at,
@@ -158,8 +163,9 @@ impl Evidence {
         }
     }
 
-    /// The cause of an outage from `from` on that looks as if the store had lost writes. Without a
-    /// proof it is unknown, because an operator would look for a restore that never happened.
+    /// Chooses the cause for an outage that began at `from`, and looks as if the store had lost
+    /// writes. Unless the store itself has shown that loss, the cause is unknown, because an
+    /// operator would otherwise look for a restore that may never have happened.
     fn blame_lost_writes(&self, from: ClusterTime) -> OutageCause {
         if self.loss_proven_at >= Some(from - self.timings.lease_interval) {
             OutageCause::StoreLostWrites
@@ -168,7 +174,8 @@ impl Evidence {
         }
     }
 
-    /// What has kept the driver from renewing leases with this expiration.
+    /// Decides whether the store or the lack of a working driver is the reason why leases with this
+    /// expiration were not renewed. Adds the evidence to `steps`.
     fn blame_driver(
         &self,
         expiration: ClusterTime,
@@ -177,7 +184,7 @@ impl Evidence {
     ) -> OutageCause {
         let due = self.due_at(expiration);
         for (state, from, _) in self.states(due, now) {
-            if state == DriverState::Paused {
+            if state == DriverActivity::Paused {
                 let text = "the driver stopped working";
                 steps.push(self.step(from, StepKind::DriverPaused, text, None));
             } else if state.is_due_to_store() {
@@ -185,11 +192,12 @@ impl Evidence {
                 steps.push(self.step(from, StepKind::StoreWait, text, None));
             }
         }
-        let for_store = self.time_since_due(expiration, now, DriverState::is_due_to_store);
+        let for_store = self.time_since_due(expiration, now, DriverActivity::is_due_to_store);
         let without_driver = self.time_since_due(expiration, now, |state| {
-            matches!(state, DriverState::Inactive | DriverState::Paused)
+            matches!(state, DriverActivity::Inactive | DriverActivity::Paused)
         });
-        // A standby waits for the takeover time before it sends the store a request.
+        // A standby waits for the takeover time before it sends the store a request. So if the
+        // store fails, up to that much time without a driver is counted against the store too.
         if for_store + self.timings.takeover.min(for_store) < without_driver {
             OutageCause::NoDriver
         } else if self.is_store_unavailable(due, now) {
@@ -275,7 +283,6 @@ impl Evidence {
         )
     }
 
-    /// A step of a timeline.
     pub(super) fn step(
         &self,
         time: ClusterTime,
@@ -291,7 +298,8 @@ impl Evidence {
         }
     }
 
-    /// Name and value of a setting; for a dump, its name in Ignite.
+    /// The name and the value of a setting, as a timeline shows them. For a dump of Ignite, it is
+    /// only the name that the setting has in Ignite.
     fn describe(&self, setting: StepSetting) -> Option<String> {
         let timings = &self.timings;
         let ignite = Model::Ignite3.configuration_keys();

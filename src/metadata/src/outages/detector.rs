@@ -1,8 +1,10 @@
-//! [`OutageDetector`]: turns the observations of a driver into the start and the end of gaps.
+//! [`OutageDetector`]: decides from the observations of a driver when partitions stop being served,
+//! and when they are served again. The driver passes it each stored batch and each report of a
+//! node. No decision about a lease depends on the result.
 //!
-//! Groups are lost at one of the [symptoms](Symptom), and served when they have a valid lease
-//! again, or are dropped. Groups that never had a lease are in no outage, unless their driver fails
-//! before they get one.
+//! A group is *lost* when one of the [symptoms](Symptom) shows that it is not served. That begins
+//! its *gap*, the unserved time, which ends when the group has a valid lease again or is dropped.
+//! Groups that never had a lease are in no outage, unless their driver fails before they get one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,21 +27,23 @@ use crate::outages::log::{OutageLog, StoredOutages};
 use crate::outages::outage::OutageRecord;
 use crate::outages::recovery::OpenOutage;
 
-/// What a node reports counts only if it is at least this long after its last outage. Its clock can
-/// differ from the driver's, and the batch that has ended the outage needs time to reach it. It
-/// shrinks with short leases.
+/// A node's report of expired leases or of a pause begins a new outage only if it concerns a time
+/// at least this long after the node's last outage. The node's clock can differ from the driver's,
+/// and the batch that has ended that outage needs time to reach it. The time is scaled down for
+/// short lease intervals.
 const MIN_REPORTED: Duration = Duration::from_millis(500);
 
 /// Finds outages in stored batches and in the observations of a driver.
 #[derive(Debug)]
 pub struct OutageDetector {
-    /// The observations. A driver adds to them in any role.
+    /// The observations that explain outages. A driver collects them even while it is a standby.
     pub evidence: Evidence,
     /// The outages that were found.
     pub log: OutageLog,
     leases: WatchedLeases,
     gaps: Gaps,
-    /// The description of each open span of the gaps.
+    /// The cause and the timeline of each outage that has not ended. Its times and groups are in
+    /// `gaps`, under the same id.
     open: BTreeMap<SpanId, OpenOutage>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<ClusterTime>,
@@ -79,8 +83,10 @@ impl OutageDetector {
         detector
     }
 
-    // The two transitions
+    // Groups stop being served, or are served again
 
+    /// Records that these groups have not been served since `at`. They join an open outage with a
+    /// similar cause, or begin a new one.
     fn lost(
         &mut self,
         groups: &[GroupId],
@@ -136,8 +142,9 @@ impl OutageDetector {
         self.recheck();
     }
 
-    /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no
-    /// outage before the holder reports.
+    /// Records the start of a term. A node does not serve a lease that had expired by then even if
+    /// it is renewed (the lease is *stale*). So the renewal of such leases ends no outage until
+    /// their holder reports that it serves.
     pub fn record_term(&mut self, now: ClusterTime) {
         for (holder, expiration) in latest_expirations(self.leases.batch()) {
             if expiration <= now && self.evidence.node(holder).reported_at.is_some() {
@@ -148,7 +155,8 @@ impl OutageDetector {
         }
     }
 
-    /// Records that a node does not serve the lease of a group, because it is stale.
+    /// Records that a node does not serve its stored lease of a group, because that lease is stale:
+    /// the node was not serving it when a new term began.
     pub fn record_stale(&mut self, group: GroupId, holder: NodeId, now: ClusterTime) {
         self.leases.record_stale(group, holder, now);
     }
@@ -179,17 +187,19 @@ impl OutageDetector {
 
     // Reports of nodes
 
-    /// Records a node's report. `groups` is `None` unless the driver is active.
+    /// Records a node's report. Only the active driver passes `groups`, and then the report can
+    /// also begin or end an outage.
     pub fn on_report(&mut self, report: &NodeReport, now: ClusterTime, groups: Option<Groups<'_>>) {
-        // Times on a fast clock are moved back to the driver's.
+        // A node whose clock is ahead can report a time that is still in the driver's future.
         let sent = report.sent.time().min(now);
         let (Some(previous), Some(groups)) =
             (self.evidence.record_report(report, sent, now), groups)
         else {
             return;
         };
-        // A node that has held leases shows that the store has lost them. The reported expiration
-        // can be that of a much older lease.
+        // The driver found an empty store, but this node has held leases, so the store has lost
+        // them. The reported expiration can be that of a much older lease, so the outage starts no
+        // earlier than this driver became active.
         if self.may_have_lost_leases
             && let Some(held_until) = report.leases.held_until
         {
@@ -211,8 +221,8 @@ impl OutageDetector {
         let valid_until = report.leases.valid_until(stored, timings.lease_interval);
         let expired_for =
             valid_until.and_then(|until| (time + early_stop).checked_duration_since(until.time()));
-        // Leases that no batch has renewed expire first on the clock that is ahead. That is no
-        // fault of its node.
+        // If the node has the latest stored renewal, its leases may only have expired first because
+        // its clock is ahead. The node has then missed nothing.
         let ahead = if valid_until >= Some(stored) {
             timings.max_skew
         } else {
@@ -221,12 +231,14 @@ impl OutageDetector {
         let is_renewed = stored.time() > now + early_stop + ahead;
         let is_new = !node.has_missed_renewal
             && sent >= recorded_until.max(node.served_again_at) + min_reported;
-        // A delayed report ends no gap if its leases have expired on the way.
+        // A delayed report does not end the node's outage if its leases have expired on the way, or
+        // if it was sent before the node could notice that they are stale.
         let is_current = sent >= node.stale_at + (min_reported / 2).floor_millis()
             && valid_until.is_none_or(|until| until.time() > now);
         match expired_for {
             Some(expired_for) if is_renewed && is_new => {
-                // A clock that has stepped shows a time that has not passed.
+                // If the node's clock has jumped forward, `expired_for` includes time that has not
+                // really passed. So the outage starts no earlier than the node's previous report.
                 let from = (sent - expired_for).max(previous.max(recorded_until));
                 let is_missed = |row: &Row| {
                     row.own_expiration()
@@ -241,7 +253,9 @@ impl OutageDetector {
             None if node.has_missed_renewal && is_current => {
                 self.evidence.node_mut(id).has_missed_renewal = false;
                 self.recheck();
-                // After a silence, the node has probably served only since its connection is back.
+                // The node serves again since some time between its last two reports, so take the
+                // middle. After a long silence, it has probably served only since its connection
+                // came back, within the last report interval.
                 let expired_at = previous.max(sent - MAX_REPORT_INTERVAL);
                 let midpoint = expired_at + (sent - expired_at) / 2;
                 self.find_served(midpoint.floor_millis(), now, groups);
@@ -260,7 +274,7 @@ impl OutageDetector {
             return;
         }
         node.paused_until = to;
-        // The node can have got further leases since the pause.
+        // Leases that the node has got only after the pause were not affected by it.
         let was_held = |row: &Row| {
             row.start().time() < to && self.gaps.served_since(row.group()) <= Some(latest_start)
         };
@@ -287,8 +301,8 @@ impl OutageDetector {
         }
     }
 
-    /// A node and its groups that count as served and whose lease matches; `None` if there are
-    /// none. Reads all leases.
+    /// Returns the node `id`, and those of its groups that are in no outage and whose lease
+    /// satisfies `matches`. `None` if there are no such groups. Reads all leases.
     fn served_by(
         &self,
         id: NodeId,
@@ -307,7 +321,8 @@ impl OutageDetector {
 
     // Changes of the driver's role
 
-    /// The driver has become active. It keeps its own outages if it was not
+    /// Starts recording outages, because the driver has become active and has read the `stored`
+    /// ones. The outages in memory are kept, unless the detector was
     /// [deactivated](Self::deactivate) since the last call.
     pub fn activate(&mut self, stored: StoredOutages, now: ClusterTime) {
         self.evidence.activated_at = Some(now);
@@ -315,10 +330,12 @@ impl OutageDetector {
         self.reconcile(stored, now);
     }
 
-    /// Takes the stored outages. Those that the store has lost are written again, and unknown open
-    /// ones are continued.
+    /// Compares the outages in memory with the stored ones. Outages that the store has lost are
+    /// written again. Open outages that only the store has, for example those of the previous
+    /// driver, are continued.
     pub fn reconcile(&mut self, stored: StoredOutages, now: ClusterTime) {
-        // A group that several outages list can only be waiting in the newest.
+        // The newest outage comes first. If several outages list a group, it can only be still
+        // unserved in the newest.
         for record in self.log.reconcile(stored).into_iter().rev() {
             let id = self.gaps.resume(record.groups.clone(), record.outage.from);
             let mut outage = OpenOutage::resume(record, &self.evidence, now);
@@ -357,7 +374,8 @@ impl OutageDetector {
         let renewed_by = stored.unwrap_or_default() + timings.tick - timings.lease_interval;
         self.leases
             .set_batch(batch, written_at.unwrap_or(renewed_by));
-        // Nodes that know later expirations may have received batches that the store has lost.
+        // If nodes have reported later expirations than the store has, they may have received
+        // batches that the store has lost.
         let is_known = self.evidence.has_just_lost_writes(now);
         let is_lost = |reported: &ClusterTime| match stored {
             Some(stored) => stored < now.min(*reported),
@@ -386,8 +404,9 @@ impl OutageDetector {
             }
         }
         let has_offers = !groups.is_empty();
-        // A lease is removed if no replica is up. Its group then moves to an outage of its own,
-        // which takes a second write.
+        // A group without any lease may also be in an outage that was never stored. The previous
+        // driver removes a lease if no replica is up, and needs a second write to record the outage
+        // of that group.
         let may_lack_outage = if batch.is_empty() {
             self.open.is_empty() && self.evidence.reported_expiration().is_some()
         } else {
@@ -487,8 +506,8 @@ impl OutageDetector {
         self.gaps.forget_old(now);
     }
 
-    /// If the nodes hold leases that the store has lost, all groups are lost when these expire, or
-    /// at the next batch.
+    /// If the nodes hold leases that the store has lost, begins an outage of all groups. It is
+    /// called when these leases expire, or when the next batch replaces them.
     fn end_lost_leases(&mut self, now: ClusterTime, groups: Groups<'_>) {
         if let Some(until) = self.lost_until.take() {
             let all: Vec<_> = groups.assignments.keys().copied().collect();
@@ -508,8 +527,8 @@ impl OutageDetector {
     }
 
     fn on_lapse(&mut self, lapse: &Lapse, held: &[GroupId], now: ClusterTime) {
-        // A node can get leases after its crash, until that is detected. Other nodes have served
-        // those groups meanwhile.
+        // A crashed node can still get leases until its crash is detected. Other nodes have served
+        // those groups until then, so their outage does not start before the grant.
         let rows = held
             .iter()
             .filter_map(|group| self.leases.batch().get(*group));
@@ -520,8 +539,9 @@ impl OutageDetector {
         self.lost(held, from, Symptom::Lapsed(lapse), now);
     }
 
-    /// Ends the gaps of the groups that have a valid lease `now`, and publishes all changes. A
-    /// report can show that the gaps have ended earlier, at `served_at`.
+    /// Marks the groups that have a valid lease `now` as served again, and passes all changed
+    /// outages to the log. `served_at` is when their service resumed, which a node's report can
+    /// show to be before `now`.
     fn find_served(&mut self, served_at: ClusterTime, now: ClusterTime, groups: Groups<'_>) {
         if self.open.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! [`Evidence`]: what a driver has observed of the nodes, the store and itself.
+//! [`Evidence`]: what a driver has observed of the nodes, the store and itself. When partitions
+//! stop being served, `lapses.rs` estimates from it since when, and `causes.rs` why.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,22 +22,22 @@ const FORGET_NODE_AFTER: Duration = Duration::from_secs(600);
 /// Nodes report at least this often.
 pub(super) const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a driver does at a tick, as far as that can explain a missing renewal.
+/// The activity of a driver at a tick. It explains why the driver has not renewed the leases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DriverState {
-    /// It is active, and the store has answered its last write.
+pub enum DriverActivity {
+    /// The driver is active, and the store has answered its last write.
     Working,
-    /// It is a standby, or has just started.
+    /// The driver is a standby, or has just started.
     Inactive,
-    /// Its ticks are missing.
+    /// The driver has missed ticks, because its process did not run.
     Paused,
-    /// It waits for the store, to renew leases or to become active.
+    /// The driver is waiting for a reply of the store, to renew leases or to become active.
     WaitsForStore,
     /// The store has refused the request.
     RefusedByStore,
 }
 
-impl DriverState {
+impl DriverActivity {
     pub(super) const fn is_due_to_store(self) -> bool {
         matches!(self, Self::WaitsForStore | Self::RefusedByStore)
     }
@@ -45,24 +46,26 @@ impl DriverState {
 /// What is known of one incarnation of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeEvidence {
-    /// When it sent its last report.
+    /// When the node sent its last report.
     pub reported_at: Option<ClusterTime>,
-    /// When it last named the batch that it has applied.
+    /// When the driver last learned which batch the node has applied. That can be before the
+    /// node's first report.
     heard_at: Option<ClusterTime>,
     /// Time between its last two reports.
     pub report_interval: Duration,
-    /// How old its last report has lately been when the next one arrived. It follows a rise at
-    /// once, and a fall slowly.
+    /// The usual age of the node's previous report at the moment when the next one arrives. A
+    /// report that gets much older is overdue. The value rises at once, and falls slowly.
     usual_report_age: Duration,
     /// The newest batch that the node has reported.
     pub applied: Option<AppliedBatch>,
-    /// Whether it has reported a batch with leases, or leases that its batch lacks.
+    /// Whether the node has shown that the cluster has had leases: it has applied a batch with
+    /// leases, or has held leases that its present batch does not have.
     knows_leases: bool,
-    /// Whether it has announced its end.
+    /// Whether the node has announced that it is shutting down.
     pub is_leaving: bool,
     /// The last period in which the node's service was down.
     pub service_down: Option<ServiceDowntime>,
-    /// Whether it is in the topology.
+    /// Whether the node is in the topology, the set of nodes that the driver considers up.
     pub is_up: bool,
     left_at: Option<ClusterTime>,
     /// When it probably stopped reporting, before it last left the topology.
@@ -71,25 +74,29 @@ pub(super) struct NodeEvidence {
     joined_at: ClusterTime,
     /// When another incarnation took its place.
     pub replaced_at: Option<ClusterTime>,
-    /// Whether that incarnation runs in the same process, so that the node has not restarted.
+    /// Whether the incarnation that took its place runs in the same process, so that the node has
+    /// only changed its id and has not restarted.
     pub is_replaced_in_process: bool,
     /// When its clock was last found wrong.
     pub wrong_clock_at: Option<ClusterTime>,
-    /// When the driver last found it stalled.
+    /// When the driver last found the node stalled: it is up but does not serve, for example
+    /// because renewals don't reach it.
     pub stalled_at: Option<ClusterTime>,
     /// Whether its leases count as expired until its next report, even if the stored ones are
     /// valid.
     pub has_missed_renewal: bool,
-    /// When its leases may have become stale. Its first reports can arrive before its requests for
-    /// new ones.
+    /// When a new term may have made the node's expired leases stale, so that it does not serve
+    /// them even if they are renewed. Its first reports after that time prove nothing, because
+    /// they can arrive before its requests for new leases.
     pub stale_at: ClusterTime,
     /// The end of the last pause that was handled. A node repeats a pause in its reports for some
     /// seconds.
     pub paused_until: ClusterTime,
-    /// Its Done: it has outlived the leases that expire until this time.
+    /// The node's last Done report: it has stopped using all leases that expired by this time.
+    /// That also proves that it was still running when they expired.
     pub done_until: Option<ClusterTime>,
-    /// When a batch last gave it leases of groups in an outage. Its reports lack them until that
-    /// batch has arrived.
+    /// When a batch last ended an outage by giving the node leases. Its reports don't show these
+    /// leases until that batch has arrived.
     pub served_again_at: ClusterTime,
 }
 
@@ -108,8 +115,9 @@ impl NodeEvidence {
         self.left_at.filter(|time| !self.is_up || *time >= since)
     }
 
-    /// When the node fell silent, if it came back too shortly before `time` to say why. A node
-    /// reports that its machine was frozen only after it has measured the time again.
+    /// When the node fell silent, if it has rejoined so shortly before `time` that it could not
+    /// report the reason yet. A node reports that its machine was frozen only after it has measured
+    /// the driver's clock again.
     pub(super) fn unexplained_silence(&self, time: ClusterTime) -> Option<ClusterTime> {
         let has_just_returned =
             self.is_up && !self.is_leaving && time < self.joined_at + MAX_REPORT_INTERVAL / 2;
@@ -139,12 +147,14 @@ pub(super) struct ServiceDowntime {
 pub(super) struct AppliedBatch {
     pub time: ClusterTime,
     pub expiration: ClusterTime,
-    /// The time of the earliest reported batch from which each later one was written before the
-    /// leases had expired.
+    /// Since when the node's leases have been renewed without a break: the time of the first in a
+    /// series of reported batches, each of which was written before the leases of the previous one
+    /// expired.
     pub renewed_since: ClusterTime,
 }
 
-/// The observations of one driver, or those that a dump allows.
+/// The observations from which outages are explained. A driver collects them as it runs. The import
+/// of a dump of Ignite has only the few that the batches show.
 #[derive(Debug)]
 pub struct Evidence {
     /// The timings by which leases are judged.
@@ -157,15 +167,18 @@ pub struct Evidence {
     pub(super) is_dump: bool,
     /// When the store last seemed to have lost writes.
     pub(super) writes_lost_at: Option<ClusterTime>,
-    /// When the store itself has last shown such a loss. The reports of nodes prove none: they
-    /// also differ from the stored leases after a driver's clock went back.
+    /// When the contents of the store last proved that it has lost writes. The reports of nodes
+    /// are no such proof, because they also differ from the stored leases after a driver's clock
+    /// went back.
     pub(super) loss_proven_at: Option<ClusterTime>,
     pub(super) activated_at: Option<ClusterTime>,
     nodes: BTreeMap<NodeId, NodeEvidence>,
-    /// The last id of each name that has left the topology.
+    /// For each node that has left the topology and not returned, by name: the id that it had
+    /// last.
     absent: BTreeMap<NodeName, NodeId>,
-    /// Each state lasts from its time until that of the next one.
-    states: VecDeque<(ClusterTime, DriverState)>,
+    /// The driver's latest activities, each with the time at which it began. It lasts until the
+    /// next one begins.
+    states: VecDeque<(ClusterTime, DriverActivity)>,
 }
 
 impl Evidence {
@@ -180,7 +193,7 @@ impl Evidence {
             activated_at: None,
             nodes: BTreeMap::new(),
             absent: BTreeMap::new(),
-            states: VecDeque::from([(ClusterTime::ZERO, DriverState::Inactive)]),
+            states: VecDeque::from([(ClusterTime::ZERO, DriverActivity::Inactive)]),
         }
     }
 
@@ -192,8 +205,8 @@ impl Evidence {
         self.nodes.entry(id).or_default()
     }
 
-    /// The last batch that each node has reported, unless its expiration is that of offers, which
-    /// is far in the future.
+    /// The last batch that each node has reported. A batch is left out if it expires too late for a
+    /// renewal, because it then has the long expiration of offers.
     pub(super) fn reported_renewals(&self) -> impl Iterator<Item = AppliedBatch> {
         let max_validity = 2 * self.timings.lease_interval;
         let applied = self.nodes.values().filter_map(|node| node.applied);
@@ -208,15 +221,16 @@ impl Evidence {
 
     /// The latest expiration that any node has reported.
     pub(super) fn reported_expiration(&self) -> Option<ClusterTime> {
-        // A batch without any lease has no expiration, and has ended the leases of its nodes.
+        // A batch without any lease has no expiration. It has ended the leases of its nodes, so its
+        // own time counts instead.
         self.reported_renewals()
             .map(|batch| batch.expiration.max(batch.time))
             .max()
     }
 
-    /// The nodes that are up, and have sent no report for so long that they count as unreachable.
-    /// With each, the time from which it has no confirmed lease. Nodes with a missed renewal are
-    /// left out.
+    /// The nodes that are up, but have sent no report for so long that they count as unreachable.
+    /// Each comes with the time at which the last renewal that it has confirmed expires. Nodes that
+    /// are already known to have missed a renewal are left out.
     pub(super) fn silent_nodes(&self, now: ClusterTime) -> Vec<(NodeId, ClusterTime)> {
         let max_silence = self.timings.unreachable_after() + MAX_REPORT_INTERVAL;
         inject!(SilentTooEarly, let max_silence = MAX_REPORT_INTERVAL);
@@ -234,8 +248,8 @@ impl Evidence {
         silent.collect()
     }
 
-    /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if
-    /// this one is older.
+    /// Records a report that was sent at `sent`. Returns when the node's previous report was sent,
+    /// or `None` if this report was overtaken by a newer one and is ignored.
     pub(super) fn record_report(
         &mut self,
         report: &NodeReport,
@@ -256,8 +270,8 @@ impl Evidence {
         Some(previous)
     }
 
-    /// Records the batch that a node has applied. That needs no clock, so it is known before the
-    /// node's first report counts.
+    /// Records the batch that a node has applied. This needs no time from the node's clock, so the
+    /// driver can record it even before it accepts the node's reports.
     pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: ClusterTime) {
         let node = self.node_mut(node);
         node.heard_at = Some(now);
@@ -347,8 +361,8 @@ impl Evidence {
     }
 
     /// Records the driver's state from a time on.
-    pub fn record_state(&mut self, state: DriverState, from: ClusterTime) {
-        // The clock may have been set back.
+    pub fn record_state(&mut self, state: DriverActivity, from: ClusterTime) {
+        // The times must not descend, even if the clock has been set back.
         let last = self.states.back().copied();
         let from = last.map_or(from, |(since, _)| from.max(since));
         if last.is_none_or(|(_, last)| last != state) {
@@ -364,7 +378,7 @@ impl Evidence {
         &self,
         since: ClusterTime,
         now: ClusterTime,
-    ) -> impl Iterator<Item = (DriverState, ClusterTime, ClusterTime)> {
+    ) -> impl Iterator<Item = (DriverActivity, ClusterTime, ClusterTime)> {
         let ends = self.states.iter().skip(1).map(|(from, _)| *from);
         let periods = self.states.iter().zip(ends.chain([now]));
         let periods = periods.map(|(&(from, state), to)| (state, from, to));
@@ -376,14 +390,15 @@ impl Evidence {
     pub(super) fn is_store_unavailable(&self, since: ClusterTime, now: ClusterTime) -> bool {
         self.states(since, now).any(|(state, from, to)| {
             let is_long = to - from > self.timings.lease_interval;
-            state == DriverState::RefusedByStore || (state.is_due_to_store() && is_long)
+            state == DriverActivity::RefusedByStore || (state.is_due_to_store() && is_long)
         })
     }
 
     /// Whether the driver was unable to renew leases for a quarter of the time in which their
     /// renewal was due.
     pub(super) fn was_driver_hindered(&self, expiration: ClusterTime, now: ClusterTime) -> bool {
-        let hindered = self.time_since_due(expiration, now, |state| state != DriverState::Working);
+        let hindered =
+            self.time_since_due(expiration, now, |state| state != DriverActivity::Working);
         4 * hindered >= self.timings.due_within()
     }
 
@@ -398,7 +413,7 @@ impl Evidence {
         &self,
         expiration: ClusterTime,
         now: ClusterTime,
-        matches: impl Fn(DriverState) -> bool,
+        matches: impl Fn(DriverActivity) -> bool,
     ) -> Duration {
         let due = self.due_at(expiration);
         let periods = self.states(due, now).filter(|(state, ..)| matches(*state));

@@ -1,8 +1,10 @@
-//! [`Gaps`]: the times in which each group was not served, and the outages that these gaps form.
+//! [`Gaps`]: the times in which each group was not served, and the outages that these times form.
 //!
-//! A group is either served or in a gap, and only [`lost`](Gaps::lost) and [`served`](Gaps::served)
-//! change that. Their callers pass estimated times, which can be late, repeated or out of order.
-//! Two rules hold whatever they pass:
+//! Here a *gap* is one unserved time of one group, and a *span* is the set of gaps that make up one
+//! outage. A group is *lost* when its gap starts, and *waits* in its span until it is served again.
+//!
+//! Only [`lost`](Gaps::lost) and [`served`](Gaps::served) start and end a gap. Their callers pass
+//! estimated times, which can be late, repeated or out of order. Two rules hold whatever they pass:
 //!
 //! * A gap starts no earlier than the group's previous gap has ended, so no time counts twice.
 //! * An outage lasts from the first start of its gaps to their last end.
@@ -16,17 +18,19 @@ use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::ClusterTime;
 
-/// A gap is remembered for at least this long after its end.
+/// A group's unserved time is remembered for at least this long after its end, so that a late
+/// report can't count the same time again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// Identifies a [`Span`]. Ids ascend, and are not stored.
 pub(super) type SpanId = u64;
 
-/// The last gap of a group.
+/// The latest time during which a group was not served, and the outage (`span`) to which it
+/// belongs.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
     span: SpanId,
-    /// When the group was first lost in that span.
+    /// When the group first stopped being served in that outage.
     from: ClusterTime,
     /// `None` while the group is not served.
     to: Option<ClusterTime>,
@@ -35,32 +39,35 @@ struct Gap {
 /// The groups and the times of one outage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
-    /// The first start of its gaps.
+    /// When the first of the groups stopped being served.
     pub from: ClusterTime,
-    /// The last end of its gaps so far.
+    /// The latest time so far at which one of the groups was served again.
     pub served_at: Option<ClusterTime>,
     pub groups: Arc<GroupSet>,
     /// The groups that are still not served.
     pub waiting: GroupSet,
-    /// The last end of a gap that one of its groups had in another span. `from` never moves before
-    /// it.
+    /// The latest time until which one of the groups was unserved in an earlier outage. `from`
+    /// never moves before it, so that no time counts twice.
     not_before: ClusterTime,
 }
 
-/// The state of each group. A group that has long been served takes no memory and no time.
+/// Records for each group whether it is served, and otherwise since when it is not and in which
+/// outage. Such an unserved time is called a gap. A group that has long been served takes no memory
+/// and no time.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     last: GroupMap<Gap>,
     open: BTreeMap<SpanId, Span>,
     next_id: SpanId,
-    /// The last end of a forgotten gap.
+    /// The latest end of a gap that was removed from `last`. A group without an entry counts as
+    /// served since then.
     forgotten_until: ClusterTime,
     /// When old gaps were last forgotten.
     swept_at: ClusterTime,
 }
 
 impl Gaps {
-    /// The span in which a group waits. `None` if the group is served.
+    /// The outage in which a group is still unserved. `None` if the group is served.
     pub(super) fn waits_in(&self, group: GroupId) -> Option<SpanId> {
         let gap = self.last.get(&group)?;
         gap.to.is_none().then_some(gap.span)
@@ -70,7 +77,8 @@ impl Gaps {
         self.waits_in(group).is_none()
     }
 
-    /// The earliest start of a group's next gap. `None` if the group is not served.
+    /// Since when a group counts as served, which is the earliest time at which its next outage can
+    /// start. `None` if the group is not served.
     pub(super) fn served_since(&self, group: GroupId) -> Option<ClusterTime> {
         self.last
             .get(&group)
@@ -81,10 +89,11 @@ impl Gaps {
         self.open.get(&id)
     }
 
-    /// Starts a gap for each of the groups that is served, and returns the spans of these gaps.
+    /// Marks those of the groups that are served as unserved from `at` on. Returns the outages
+    /// (spans) that they have joined.
     ///
-    /// A gap joins the first of the `similar` spans that it can join without making that span
-    /// overlap an earlier gap of one of its groups. Otherwise it gets a new span.
+    /// A group joins the first of the `similar` outages that it can join without any group being in
+    /// two outages at the same time. Otherwise it gets a new one.
     pub(super) fn lost(
         &mut self,
         groups: &[GroupId],
@@ -124,7 +133,8 @@ impl Gaps {
         joined
     }
 
-    /// Ends the gap of each of the groups that has one. The ends within a span never go back.
+    /// Marks those of the groups that are unserved as served again from `at` on. The time is raised
+    /// if necessary, so that it is not before a group that was served earlier in the same outage.
     pub(super) fn served(&mut self, groups: &[GroupId], at: ClusterTime) {
         for group in groups {
             if let Some(gap) = self.last.get_mut(group)
@@ -137,8 +147,8 @@ impl Gaps {
         }
     }
 
-    /// Continues an outage that another driver has stored. Its groups are lost, unless they wait in
-    /// another span.
+    /// Continues an outage that another driver has stored. Its groups count as unserved in it since
+    /// `from`, unless they are unserved in another outage already.
     pub(super) fn resume(&mut self, groups: Arc<GroupSet>, from: ClusterTime) -> SpanId {
         let lost: Vec<_> = groups
             .iter()
@@ -153,8 +163,8 @@ impl Gaps {
         id
     }
 
-    /// Moves some waiting groups of a span to a new span, and returns the new one. Does nothing if
-    /// either would be empty.
+    /// Moves some unserved groups of an outage to a new outage, and returns the id of the new one.
+    /// Does nothing if either would have no groups.
     pub(super) fn split(&mut self, id: SpanId, groups: &[GroupId]) -> Option<SpanId> {
         let old = self.open.get_mut(&id)?;
         let start_of = |group| match self.last.get(&group) {
@@ -183,8 +193,8 @@ impl Gaps {
         Some(new)
     }
 
-    /// Removes a span in which no group waits. The log lists all its groups until its end, so their
-    /// next gaps start after that.
+    /// Removes an outage whose groups are all served again. The outage log shows all of them as
+    /// affected until the outage's end, so their next outages can only start after that.
     pub(super) fn close(&mut self, id: SpanId) {
         let Some(span) = self.open.remove(&id) else {
             return;
@@ -197,8 +207,8 @@ impl Gaps {
         }
     }
 
-    /// Frees the memory of gaps that have ended long ago. It reads the gaps only once in
-    /// [`REMEMBERED_FOR`].
+    /// Frees the entries of groups that have been served for [`REMEMBERED_FOR`]. It scans the
+    /// entries only once in that time.
     pub(super) fn forget_old(&mut self, now: ClusterTime) {
         if now < self.swept_at + REMEMBERED_FOR {
             return;
@@ -253,11 +263,12 @@ mod tests {
     use self::Event::{Lost, LostAlike, Served, Split};
     use super::*;
 
-    /// Each event has a bit for each of its groups, and most have a time in milliseconds.
+    /// A call of `Gaps` in a test. The groups are given as a bit mask, and the times in
+    /// milliseconds.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Lost(u8, u64),
-        /// The gaps may join any open span.
+        /// The groups stop being served, and may join any open outage.
         LostAlike(u8, u64),
         Served(u8, u64),
         /// Splits the oldest open span.
@@ -429,7 +440,8 @@ mod tests {
         #[test]
         fn no_span_starts_within_an_earlier_gap_of_its_groups(events in vec(event(), 0..40)) {
             let mut gaps = Gaps::default();
-            // The end of each group's last gap in another span than its present one.
+            // For each group, when it was served again after its last outage before the present
+            // one.
             let mut earlier_ends = BTreeMap::new();
             for event in events {
                 let before = gaps.last.clone();

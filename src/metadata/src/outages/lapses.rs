@@ -1,5 +1,6 @@
 //! [`WatchedLeases`]: finds the stored leases that have ended, and estimates when their holders
-//! stopped serving.
+//! stopped serving. The detector asks it at each tick and at each new batch. A [`Lapse`] here is
+//! any end of an accepted lease, even that of a holder that has crashed.
 //!
 //! A renewal of unchanged leases takes constant time.
 
@@ -29,7 +30,8 @@ pub enum GroupState {
     Other,
 }
 
-/// What the owner of a detector knows of the groups.
+/// The facts about the groups that the outage detector can't see in the leases. The driver or the
+/// import passes them with each call.
 #[derive(Clone, Copy)]
 pub struct Groups<'a> {
     /// The replicas of the groups, as far as they are known.
@@ -47,12 +49,13 @@ impl Groups<'_> {
 /// An accepted lease that is no longer served.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Lapse {
-    /// From this time on it is certainly not served.
+    /// From this time on the lease is certainly not served.
     pub at: ClusterTime,
     pub expiration: ClusterTime,
     pub renewed_at: ClusterTime,
     pub holder: Incarnation,
-    /// Whether its holder has given it up, or has no replica any more.
+    /// Whether the lease seems to have ended on purpose: it was denied, its holder has no replica
+    /// any more, or other leases of the same holder were renewed further.
     pub is_moved: bool,
     /// Whether a batch has renewed other leases, but not this one.
     pub is_left_out: bool,
@@ -63,15 +66,16 @@ impl Lapse {
         evidence.writes_lost_at >= Some(self.renewed_at)
     }
 
-    /// Whether the driver and the store have worked. Otherwise missing reports say nothing about
-    /// the holder.
+    /// Whether the holder can be blamed for the lapse, because the driver and the store were able
+    /// to renew the lease. Otherwise missing reports say nothing about the holder.
     pub(super) fn concerns_holder(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         !self.follows_lost_writes(evidence)
             && (self.is_left_out || !evidence.was_driver_hindered(self.expiration, now))
     }
 
-    /// The last report of a holder that was to lose the lease, unless that report shows that the
-    /// holder has outlived the lease.
+    /// The time of the holder's last report, if the holder may have stopped serving then. That is
+    /// the case if it was down or its lease was being moved, and no report shows that it was still
+    /// running when the lease ended.
     fn last_sign_of_life(&self, evidence: &Evidence) -> Option<ClusterTime> {
         let node = evidence.node(self.holder.id);
         let is_ending = self.is_moved || !node.is_up || node.absence(self.renewed_at).is_some();
@@ -80,8 +84,8 @@ impl Lapse {
             .filter(|time| is_ending && !is_done && *time < self.at)
     }
 
-    /// Whether the holder's next report may still be on its way. That report would show that it has
-    /// served until the end.
+    /// Whether to wait before recording this lapse, because the holder's next report may still be
+    /// on its way. That report would show that it has served until the lease ended.
     pub(super) fn awaits_report(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         let node = evidence.node(self.holder.id);
         let is_recent = |time: ClusterTime| now < time + node.report_interval + MAX_REPORT_INTERVAL;
@@ -90,7 +94,8 @@ impl Lapse {
             && self.concerns_holder(evidence, now)
     }
 
-    /// **Estimates when the holder stopped serving.**
+    /// Estimates when the holder stopped serving. For a holder that has failed, that is before its
+    /// lease expired.
     pub(super) fn stopped_at(&self, evidence: &Evidence, now: ClusterTime) -> ClusterTime {
         if !self.concerns_holder(evidence, now) {
             return self.at;
@@ -105,7 +110,7 @@ impl Lapse {
         } else if let Some(time) = self.last_sign_of_life(evidence)
             && node.has_stopped_reporting(now)
         {
-            // It has stopped before its next report was due.
+            // The node has stopped at some time before its next report was due, so take the middle.
             time + (node.report_interval / 2).floor_millis()
         } else if let Some(left_at) = node.absence(self.renewed_at)
             && node.reported_at.is_none()
@@ -121,13 +126,14 @@ impl Lapse {
     }
 }
 
-/// The stored leases.
+/// The last stored batch that the detector has seen, in which it looks for leases that have ended.
 #[derive(Debug, Default)]
 pub(super) struct WatchedLeases {
     batch: LeaseBatch,
     /// The batch was written at this time, or before.
     written_at: ClusterTime,
-    /// `None` if they must be found again.
+    /// A cache that saves reading all leases at each tick. `None` after the leases or the set of
+    /// unserved groups have changed.
     expirations: Option<ServedExpirations>,
     stale: GroupMap<StaleLease>,
 }
@@ -166,7 +172,8 @@ impl WatchedLeases {
         self.written_at = written_at;
     }
 
-    /// Call it when a gap has started or ended.
+    /// Clears the cached expirations. Call it whenever a group has stopped being served, or is
+    /// served again.
     pub(super) fn on_gaps_changed(&mut self) {
         self.expirations = None;
     }
@@ -183,8 +190,9 @@ impl WatchedLeases {
         }
     }
 
-    /// The expiration of a lease. Its holder knows a later one if it has batches that this driver
-    /// has not seen stored, and that were written in time to renew the lease.
+    /// The time until which the holder can serve a lease. It is later than the stored expiration if
+    /// the holder has reported newer batches than this driver has seen, which renewed the lease in
+    /// time. For a stale lease, it is when the holder reported that it does not serve it.
     pub(super) fn expiration(&self, row: &Row, evidence: &Evidence) -> ClusterTime {
         if let Some(stale) = self.stale.get(&row.group()) {
             return stale.reported_at;
@@ -199,8 +207,8 @@ impl WatchedLeases {
         }
     }
 
-    /// The expiration of a renewal that nodes have got between this batch and the next stored one.
-    /// The store has lost that renewal.
+    /// Detects a renewal that the store has lost: one that nodes have reported, and that was
+    /// written between the present batch and `next_written_at`. Returns its expiration.
     pub(super) fn lost_renewal_before(
         &self,
         next_written_at: ClusterTime,
@@ -219,7 +227,8 @@ impl WatchedLeases {
         (reported > stored).then_some(reported)
     }
 
-    /// The accepted leases whose stored expiration matches, and whose groups count as served.
+    /// The accepted leases whose groups are in no outage, and whose stored expiration satisfies
+    /// `matches`.
     pub(super) fn served_rows(
         &self,
         gaps: &Gaps,
@@ -302,7 +311,8 @@ impl WatchedLeases {
             return BTreeMap::new();
         }
         let latest = latest_expirations(&self.batch);
-        // By holder, own expiration, and whether the lease is stale or given up.
+        // Leases lapse in the same way if they have the same holder and expiration, and agree in
+        // being stale or given up.
         let mut similar = BTreeMap::<_, (&Row, Vec<_>)>::new();
         for row in rows {
             let (_, name) = self.batch.dictionary().node(row.holder());

@@ -25,7 +25,7 @@ const MAX_OUTAGES_PER_WRITE: usize = MAX_REMEMBERED;
 /// etcd.
 const MAX_GROUPS_PER_WRITE: usize = 100_000;
 
-/// What a driver needs of the stored outages.
+/// The part of the stored outage log that a driver needs in order to continue it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoredOutages {
     /// The highest number, the latest end and the version.
@@ -41,16 +41,17 @@ pub struct OutageWrite {
     pub previous_version: u64,
     /// The outages, ascending by number.
     pub records: Vec<Arc<OutageRecord>>,
-    /// What is stored with the outages. It has the new version.
+    /// The new value of `outage/last`, with the version that the log has after this write.
     pub progress: OutageProgress,
 }
 
 /// The open outages and the last ended ones, as the store should have them.
 #[derive(Debug, Default)]
 pub struct OutageLog {
-    /// By number.
+    /// The outages by their number.
     entries: BTreeMap<u64, Entry>,
-    /// Its version is the highest that was written or read.
+    /// The highest outage number, the latest end, and the highest version of the log that this
+    /// driver has written or read.
     progress: OutageProgress,
     /// The version that the store is expected to have.
     stored_version: u64,
@@ -73,8 +74,9 @@ impl Entry {
 }
 
 impl OutageLog {
-    /// Takes the present state of an outage, and gives it a number if it has none. A planned move
-    /// is left out until it is late.
+    /// Updates the log with the present state of an outage, and gives the outage a number if it has
+    /// none. A planned move of leases is left out until it has taken longer than
+    /// [`MAX_PLANNED_MOVE`].
     pub(super) fn put(&mut self, record: &mut OutageRecord, now: ClusterTime) {
         let is_planned = record.is_planned();
         let outage = &mut record.outage;
@@ -112,8 +114,8 @@ impl OutageLog {
         }
     }
 
-    /// Takes what the store has, and schedules the writes that it has lost. Returns the open
-    /// outages that are not in memory.
+    /// Compares the log with the `stored` one, and marks the outages that the store has lost to be
+    /// written again. Returns the stored open outages that are not in memory.
     pub(super) fn reconcile(&mut self, stored: StoredOutages) -> Vec<OutageRecord> {
         let StoredOutages { progress, mut open } = stored;
         self.stored_version = progress.version;
@@ -138,8 +140,8 @@ impl OutageLog {
         std::mem::take(&mut self.open_changes)
     }
 
-    /// The write of the oldest outages that the store lacks. Call it only while no such write is
-    /// pending.
+    /// Returns the next write, with the oldest outages that the store does not have yet, or `None`
+    /// if it has all. Call it only while no such write is pending.
     pub fn next_write(&mut self, time: ClusterTime) -> Option<OutageWrite> {
         let unstored = self
             .entries
@@ -202,7 +204,7 @@ impl OutageLog {
         (!self.entries.is_empty()).then_some(self.stored_version)
     }
 
-    /// What to store with an outage at this time.
+    /// The value of `outage/last` for a write at this time.
     pub fn progress(&self, time: ClusterTime) -> OutageProgress {
         OutageProgress {
             time,
@@ -211,8 +213,8 @@ impl OutageLog {
     }
 }
 
-/// The number of steps that are worth a write. An acceptance is not, because the next batch changes
-/// the outage anyway.
+/// Counts the steps of the timeline for which an outage record is written again. An accepted offer
+/// is left out, because the next batch changes the outage anyway.
 fn step_count(record: &OutageRecord) -> usize {
     let steps = record.timeline.iter();
     steps.filter(|step| step.step != StepKind::Accepted).count()
@@ -225,7 +227,8 @@ mod tests {
     use super::*;
     use crate::outages::outage::OutageCause;
 
-    /// Stores all that is due. Returns the number of each outage, and whether its end is new.
+    /// Acknowledges all writes that the log has to make. Returns the number of each written outage,
+    /// and whether its end was stored for the first time.
     fn flush(log: &mut OutageLog) -> Vec<(u64, bool)> {
         let mut written = Vec::new();
         while let Some(write) = log.next_write(at_ms(0)) {

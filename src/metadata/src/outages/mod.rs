@@ -9,8 +9,9 @@
 //!
 //! * [`Evidence`] keeps the observations, and `lapses` finds the stored leases that are no longer
 //!   served.
-//! * `gaps` has one state for each partition. The times and the partitions of each outage follow
-//!   from these states.
+//! * `gaps` records for each partition whether it is served. A *gap* in this module is the unserved
+//!   time of one partition, and not a missing partition number. The times and the partitions of
+//!   each outage follow from these gaps.
 //! * `causes` and `recovery` give an outage its cause and its timeline. They never change its start
 //!   or its end.
 //! * [`OutageLog`] numbers the outages, and keeps the [stored ones](crate::records::outages) in
@@ -28,7 +29,7 @@ mod outage;
 mod recovery;
 
 pub use crate::outages::detector::OutageDetector;
-pub use crate::outages::evidence::{DriverState, Evidence};
+pub use crate::outages::evidence::{DriverActivity, Evidence};
 pub use crate::outages::lapses::{GroupState, Groups};
 pub use crate::outages::log::{OutageLog, OutageWrite, StoredOutages};
 pub use crate::outages::outage::{

@@ -182,7 +182,8 @@ pub struct OutageRecord {
     pub outage: Outage,
     /// The steps, ascending by time. Each kind appears at most once.
     pub timeline: Vec<OutageStep>,
-    /// Whether it was found in the batches of a dump, without the observations of a driver.
+    /// Whether the outage was found in the batches of a dump of Ignite, without the observations
+    /// of a driver.
     pub is_imported: bool,
     /// The partitions. They are stored in a format of their own.
     #[serde(skip)]
@@ -210,7 +211,7 @@ impl OutageRecord {
         }
     }
 
-    /// Describes the cause, and what can't be known.
+    /// A paragraph for the user that describes the cause, and says how exact the times are.
     pub fn explanation(&self) -> String {
         use OutageCause::*;
         let Outage {
@@ -294,7 +295,8 @@ impl OutageRecord {
     }
 }
 
-/// How far the recording of outages has got.
+/// How far the recording of outages has got. It is stored in the key `outage/last`, so that the
+/// next driver can continue the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OutageProgress {
     /// The highest number of an outage.

@@ -1,4 +1,6 @@
-//! [`OpenOutage`]: the cause and the timeline of an outage, while its groups get new leases.
+//! [`OpenOutage`]: the cause and the timeline of an outage, while its groups get new leases. The
+//! detector updates it at each tick and batch. The times and the groups of the outage are in its
+//! [`Span`], and the groups that are still unserved are said to *wait*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,37 +14,40 @@ use crate::outages::gaps::Span;
 use crate::outages::lapses::{GroupState, Groups, WatchedLeases, latest_expirations};
 use crate::outages::outage::{OutageCause, OutageRecord, StepKind};
 
-/// How far the waiting groups of an outage have got.
+/// How far the unserved groups of an outage have got on their way to a new lease.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
     /// The groups that have a valid lease again, or were dropped.
     pub ended: Vec<GroupId>,
     /// The holders of those valid leases.
     pub new_holders: BTreeSet<NodeId>,
-    /// The groups of which no replica is up.
+    /// Number of groups of which no replica is up.
     stranded: usize,
     /// The start of the latest offer.
     offered_at: Option<ClusterTime>,
     obstacle: Option<OutageCause>,
-    /// A lost holder whose next process has got an offer.
+    /// The name of a failed holder that has restarted, and has got an offer or a lease under its
+    /// new id.
     restarted: Option<NodeName>,
 }
 
 /// An outage that has not ended.
 #[derive(Clone, Debug)]
 pub(super) struct OpenOutage {
-    /// Its number is 0 until the log lists it. Its times and groups are copies from its span.
+    /// The outage record. Its number is 0 until the log lists it. Its times and groups are copied
+    /// from the outage's [`Span`].
     pub record: OutageRecord,
     /// Whether nothing can change until the leases or the assignments do.
     pub is_idle: bool,
     /// The holders that its groups had, as far as this driver has seen them.
     holders: BTreeSet<Incarnation>,
-    /// When the last of its groups lost its server.
+    /// When the most recently added groups stopped being served.
     last_lapse: ClusterTime,
     obstacle: Option<Obstacle>,
 }
 
-/// What keeps waiting groups from a new lease.
+/// The reason why unserved groups have not got a new lease yet. If it lasts longer than a lease
+/// interval, it becomes the cause of the outage.
 #[derive(Clone, Copy, Debug)]
 struct Obstacle {
     cause: OutageCause,
@@ -70,13 +75,15 @@ impl OpenOutage {
         Self::new(record)
     }
 
-    /// Whether a loss belongs to the same incident: it has the same cause, at about the same time.
+    /// Whether newly unserved groups with this diagnosis belong to this outage: they have the same
+    /// cause, at about the same time.
     pub(super) fn is_similar(&self, diagnosis: &Diagnosis, evidence: &Evidence) -> bool {
         let holder = diagnosis.holder.as_ref();
         let is_same_holder = holder.is_some_and(|holder| self.holders.contains(holder));
         let max_distance = match diagnosis.cause {
             OutageCause::NodeLost if is_same_holder => max_spread_of_lapses(evidence),
-            // Each planned move has its own time limit.
+            // A planned move counts as an outage only if it takes too long, so moves at different
+            // times must not be added up.
             OutageCause::LeaseMoved => Duration::ZERO,
             _ => evidence.timings.lease_interval,
         };
@@ -122,7 +129,8 @@ impl OpenOutage {
             .collect()
     }
 
-    /// The outage of the [stranded](Self::find_stranded) groups alone.
+    /// A copy of this outage with the cause `NoReplica`, for the [groups that can't fail
+    /// over](Self::find_stranded).
     pub(super) fn of_stranded(&self) -> Self {
         use StepKind::{Accepted, FirstServed, Offered};
         let mut stranded = self.clone();
@@ -136,7 +144,8 @@ impl OpenOutage {
         stranded
     }
 
-    /// Looks at the leases of the waiting groups.
+    /// Finds out which unserved groups of the outage have a valid lease again, and what keeps the
+    /// others from getting one.
     pub(super) fn inspect(
         &self,
         span: &Span,
@@ -185,7 +194,8 @@ impl OpenOutage {
         earlier.clone().next().is_some() && earlier.all(|holder| !holder.id.is_same_process(id))
     }
 
-    /// Adds the steps of a recovery to the timeline. The ended groups must still wait in `span`.
+    /// Adds the steps that `found` shows to the timeline. Call it before the groups in
+    /// `found.ended` are marked as served in `span`.
     pub(super) fn describe(
         &mut self,
         found: &Recovery,
@@ -215,7 +225,8 @@ impl OpenOutage {
         }
         if let (Some(expiration), None) = (expired_at, first_offer) {
             let time = expiration + evidence.timings.max_skew;
-            // A prepared successor gets no offer.
+            // In a handover, the successor gets an accepted lease at once, so no offer shows that
+            // the wait for the skew is over.
             let has_successor = found
                 .new_holders
                 .iter()

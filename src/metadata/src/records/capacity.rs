@@ -48,8 +48,9 @@ pub fn check_name_bytes(batch: &LeaseBatch) -> Result<(), NamesTooLong> {
     }
 }
 
-/// The partitions that a driver process may have with any lease interval. A longer interval does
-/// not make the time-outs of connections and standbys longer.
+/// The most partitions that a driver process may have, however long the lease interval is. A busy
+/// driver must also answer its nodes and standbys in time, and their time-outs don't grow with the
+/// lease interval.
 const MAX_GROUPS_OF_PROCESS: u64 = 2_000_000;
 
 /// The size that a batch of a driver process may have for each millisecond of the lease interval,
@@ -66,12 +67,12 @@ const DELETION_BYTES: u64 = 64;
 /// The size of a node in the dictionary of a batch, without its name, bytes.
 const NODE_BYTES: u64 = 20;
 
-/// Checks that the store and a driver can handle a cluster. `old` is its record before the change,
-/// if it has one. A cluster that is above a limit already can still start, and can be changed in
-/// any way that does not make that worse. May block.
+/// Checks that the store and a driver can handle the cluster `new`. `old` is the cluster before the
+/// change, or `None` if it is being created. A cluster that is above a limit already can still
+/// start, and can be changed in any way that does not make that worse. May block.
 ///
 /// # Errors
-/// With the lowest limit that is exceeded, and how to raise it.
+/// If the cluster has too many partitions. The error names the lowest limit, and how to raise it.
 pub fn check_capacity(
     store: &dyn Metastorage,
     old: Option<&Catalog>,
@@ -79,8 +80,8 @@ pub fn check_capacity(
 ) -> Result<(), SettingError> {
     let limit_of = |catalog: &Catalog| {
         let storage = catalog.settings().store.storage_format();
-        // Asking etcd for its quota takes a request, and only whole batches have a limit that
-        // depends on it.
+        // Asking etcd for its quota takes a request, so it is only done for the layout `full`, the
+        // only one whose limit depends on the quota.
         let usage = match storage.snapshot_every {
             1 => store.quota_usage(),
             _ => None,
@@ -196,7 +197,8 @@ fn lowest_limit(deployment: &Deployment, catalog: &Catalog) -> Limit {
             ),
         );
     }
-    // Simulated time waits for a busy driver.
+    // These limits are about the speed of a real driver. In a simulation, cluster time stands still
+    // while the driver computes.
     if deployment.is_real {
         let interval = settings.timings.lease_interval;
         let too_late = format!(
@@ -234,7 +236,8 @@ fn groups_in(transaction_bytes: u64, storage: StorageFormat, catalog: &Catalog) 
     let lease_bytes = match storage.format {
         Format::Naive => naive_row_size(longest_name, None) as u64,
         Format::Columnar => 2,
-        // Each table has an id and a number of partitions.
+        // The compact formats store an id and a number of partitions for each table, which adds to
+        // the size of a lease if the tables are small.
         _ if has_small_tables => 10,
         _ => 8,
     };

@@ -1,4 +1,6 @@
-//! Reads and replaces the [`ClusterRecord`](crate::catalog::record::ClusterRecord).
+//! Reads and replaces the [`ClusterRecord`](crate::catalog::record::ClusterRecord), the one stored
+//! value that has the cluster's id, tables, nodes and settings. A [`Catalog`] is this record in
+//! decoded form.
 
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Bytes, Condition, Metastorage, Op, StoreError, Transaction};
@@ -8,13 +10,13 @@ use crate::records::keys::RecordError;
 use crate::records::read::ReadError;
 use crate::records::request::StoreReply;
 
-/// Key of the record.
+/// Key of the cluster record, which has the cluster's id, tables, nodes and settings.
 pub const RECORD_KEY: &[u8] = b"cluster/identity";
 
-/// Reads the record; `None` if the store has none. May block.
+/// Reads and decodes the cluster record; `None` if the store has none. May block.
 ///
 /// # Errors
-/// If the store fails, or the record can't be decoded.
+/// If the store fails, or the cluster record can't be decoded.
 pub fn read_catalog(store: &dyn Metastorage) -> Result<Option<Catalog>, ReadError> {
     let catalog = store
         .get(RECORD_KEY, None)?
@@ -22,9 +24,10 @@ pub fn read_catalog(store: &dyn Metastorage) -> Result<Option<Catalog>, ReadErro
     Ok(catalog.transpose().map_err(RecordError::Cluster)?)
 }
 
-/// Stores a record if the store has the expected one, or none. Returns [`StoreReply::Committed`],
-/// or [`StoreReply::Record`] with what it has instead. Compares values, because a restored store
-/// uses revisions again. May block.
+/// Stores a new cluster record if the stored one still has the value `expected`, where `None` means
+/// that there is none. Returns [`StoreReply::Committed`], or else [`StoreReply::Record`] with the
+/// stored value. It compares values and not revisions, because a restored store uses revisions
+/// again. May block.
 ///
 /// # Errors
 /// If the store fails.

@@ -30,7 +30,8 @@ pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) 
     conditions
 }
 
-/// The conditions that hold until another driver takes over.
+/// The conditions that the writer is still the active driver: `lease/epoch` is unchanged since its
+/// takeover.
 pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
     let mut conditions = Vec::with_capacity(MAX_CONDITIONS);
     conditions.push(Condition::ModRevision(EPOCH_KEY.into(), epoch.revision));
@@ -48,10 +49,10 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     inject!(NoEpochCondition, conditions.clear());
     inject!(CasWithoutRevision, return conditions);
 
-    // The store has the snapshot that the batch continues,
+    // The store must still have the snapshot that the batch continues.
     let snapshot = write.delta_log.snapshot_revision();
     conditions.push(Condition::ModRevision(BATCH_KEY.into(), snapshot));
-    // and the last delta after that snapshot, if there is one,
+    // If deltas follow that snapshot, the last one must be the delta that the driver knows.
     let last_delta = write.delta_log.delta_index();
     if last_delta > 0 {
         conditions.push(Condition::ModRevision(
@@ -60,12 +61,12 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
         ));
         inject!(DeltaWithoutPredecessor, conditions.pop());
     }
-    // and no later delta.
+    // The store must have no delta beyond those that the driver knows.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
 
-    // Each batch is stored with a record of its size in bytes, whose key has the time of the batch.
-    // A restored store uses revisions again, but that key belongs to one batch only. The driver
-    // knows the previous time from the reply to one of its writes.
+    // The store must still have the size record of the previous batch. The revisions above don't
+    // prove that it has that batch, because a restored store uses revisions again. But the key of a
+    // size record contains the time of its batch, and so belongs to that batch only.
     if let Some(time) = write.previous_time {
         conditions.push(Condition::ModRevision(
             size_key(time),
@@ -73,7 +74,8 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
         ));
         inject!(SizeRecordNotCompared, conditions.pop());
     }
-    // A repeated request is not stored again, even if its delta was deleted meanwhile.
+    // The batch's own size record must not exist yet. So a repeated request is not stored again,
+    // even if the delta of its first copy was deleted meanwhile.
     conditions.push(Condition::Absent(size_key(write.time)));
     inject!(
         DeltaOnWrongSnapshot,

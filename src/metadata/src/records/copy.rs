@@ -1,8 +1,9 @@
-//! Copies a cluster into a store that chooses its own revisions, as etcd does.
+//! Copies a cluster into a store that chooses its own revisions, as when a backup is restored into
+//! etcd.
 //!
-//! Deltas and size records depend on their revisions. So the leases become one snapshot, and the
-//! rows are merged into their buckets. The cluster record is written last: until then, drivers
-//! wait.
+//! Deltas and size records depend on their revisions, so they can't be copied as they are. The
+//! leases become one snapshot, and the size records are merged into their sums. The cluster record
+//! is written last, because drivers wait until it exists.
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::{
@@ -21,7 +22,7 @@ use crate::records::write::execute_request;
 
 /// Exists while a copy is not complete. Its value identifies the copy.
 pub const COPY_KEY: &[u8] = b"cluster/restoring";
-/// etcd allows 128 operations in a transaction.
+/// Maximum number of keys that one transaction copies or deletes. etcd allows 128 operations.
 const MAX_KEYS: usize = 100;
 /// Size of the values at which a transaction is complete. etcd allows 1.5 MiB.
 const MAX_BYTES: usize = 256 << 10;
@@ -72,7 +73,7 @@ pub fn confirm_not_nested(
 /// Why a cluster was not written to a prefix.
 #[derive(Debug, Error)]
 pub enum PrefixError {
-    /// This prefix, inside or around the own, has a cluster.
+    /// Another cluster uses this prefix, which contains the chosen prefix or is contained in it.
     #[error(
         "the prefix {0} has another cluster\nOne prefix must not be inside the other: choose another. Nothing was changed."
     )]
@@ -88,10 +89,11 @@ pub enum PrefixError {
     Store(#[from] StoreError),
 }
 
-/// Copies `source`, which it changes, with this catalog. Replaces an unfinished copy. May block.
+/// Copies the cluster in `source` to `target`, with `catalog` as its cluster record. An unfinished
+/// copy in `target` is replaced. `source` is changed too: its size records are merged. May block.
 ///
 /// # Errors
-/// If a store fails, or `target` has other keys or is nested.
+/// If a store fails, or `target` has other keys or is nested with the prefix of another cluster.
 pub fn copy_cluster(
     source: &dyn Metastorage,
     catalog: &Catalog,
@@ -160,7 +162,7 @@ pub fn copy_cluster(
     let state = match read(source, None) {
         Ok(state) => state,
         Err(ReadError::Store(error)) => return Err(error.into()),
-        // A driver replaces leases that are damaged.
+        // Damaged leases are left out of the copy. The next driver grants new ones.
         Err(ReadError::Record(_)) => None,
     };
     let time = source

@@ -1,6 +1,10 @@
-//! Rules that hold from one stored batch to the next.
+//! The rules that hold from one stored batch to the next, for example that two accepted leases of a
+//! partition don't overlap. `verify.rs` checks the history of a store against them.
 //!
 //! The rules also hold if batches between are missing, so unreadable ones can be skipped.
+//!
+//! A *Done* is a holder's report that it has stopped using all leases that expired by some time. It
+//! allows the next lease to start without the wait for the maximum skew.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +21,13 @@ use leasehold_format::model::time::DurationExt;
 pub(crate) struct HistoryChecker {
     max_skew: Duration,
     last: LeaseBatch,
-    /// Whether a denied lease of `last` has the common expiration, so that a renewal would prolong
-    /// it.
+    /// Whether `last` has a denied lease that shares the batch's common expiration. A renewal
+    /// would wrongly prolong that lease, so even a batch that only renews must then be checked
+    /// lease by lease.
     is_common_denied: bool,
     ended_leases: GroupMap<EndedLeases>,
-    /// The latest stored Done of each node.
+    /// For each node, the time up to which it has reported that it no longer uses its expired
+    /// leases (its Done).
     done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
@@ -51,14 +57,17 @@ impl HistoryChecker {
         }
     }
 
-    /// Records the Done that is stored with the next batch.
+    /// Records the Done reports that are stored with the next batch: for each node, the time up to
+    /// which it no longer uses its expired leases.
     pub(crate) fn record_done(&mut self, done_until: BTreeMap<NodeId, HybridTimestamp>) {
         self.done_until.extend(done_until);
     }
 
     /// Checks the next batch against all previous ones. Returns descriptions of the broken rules.
-    /// `is_done_known` is false if a compaction may have deleted the Done that was stored with the
-    /// batch.
+    ///
+    /// A lease may start within the maximum skew of the previous one only if that one's holder has
+    /// reported Done. `is_done_known` is false if history compaction may have deleted these
+    /// reports, and such a start is then accepted without one.
     pub(crate) fn check(&mut self, batch: &LeaseBatch, is_done_known: bool) -> Vec<String> {
         let mut violations = Vec::new();
         let last = std::mem::replace(&mut self.last, batch.clone());
@@ -220,7 +229,7 @@ mod tests {
     fn valid_history_has_no_violations() {
         let batches = [
             waiting(10, 120_000),
-            // An accepted lease may expire earlier than the unaccepted one.
+            // An offer has a long expiration, so a lease may expire earlier once it is accepted.
             accepted(10, 5_000),
             accepted(10, 8_000),
             denied(10, 8_000),

@@ -1,4 +1,6 @@
-//! Keys of the stored leases, the values of the small ones, and errors of stored values.
+//! The keys of the leases and the size records, the encoding of the small values beside them (such
+//! as the heartbeat and the epoch), and [`RecordError`] for values that can't be read. The parent
+//! module has a table of all keys.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -19,28 +21,34 @@ use crate::records::request::{Epoch, TakeoverId};
 
 /// Prefix of the keys that drivers watch: the leases, the epoch and the heartbeat.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
-/// Key of the snapshot.
+/// Key of the snapshot, the last batch that was stored whole.
 pub const BATCH_KEY: &[u8] = b"lease/batch";
 /// Prefix of the keys of deltas.
 pub const DELTA_PREFIX: &[u8] = b"lease/delta/";
-/// Key of the heartbeat.
+/// Key of the heartbeat, a timestamp by which the active driver shows the standbys that it is
+/// alive.
 pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
-/// Key of the epoch.
+/// Key that a driver writes to become active. The revision of that write is its epoch.
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
-/// Key of the number of nodes that the active driver reaches. It is written only while these are
-/// too few.
+/// Key of the number of nodes that the active driver reaches. The driver writes it with its
+/// heartbeat only while some partition has no replica on these nodes, or as 0 while the store is
+/// too slow.
 pub const REACH_KEY: &[u8] = b"lease/reach";
-/// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
+/// Key of the Done reports, in which holders say that they have stopped using their expired leases.
+/// It is written with a batch that replaces such leases without waiting for the maximum skew.
 pub const DONE_KEY: &[u8] = b"lease/done";
-/// Key of the [`Waits`] that are in force.
+/// Key of the [`Waits`]: the lease interval, maximum skew and takeover time that every driver must
+/// allow for, even if its own settings are shorter.
 pub(crate) const WAITS_KEY: &[u8] = b"lease/waits";
-/// A key that never exists. Its deletion takes as long as a write.
+/// A key that never exists. A standby deletes it to measure how long a write takes, without
+/// changing anything.
 pub(crate) const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size records.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
-/// Prefix of the keys of packed size records.
+/// Prefix of the keys of packs. A pack has the size records of up to 10 minutes in one value.
 pub const SIZE_PACK_PREFIX: &[u8] = b"size-packs/";
-/// Prefix of the keys of the buckets that old size records are merged into.
+/// Prefix of the keys of buckets. A bucket replaces the old size records of 10 minutes by their
+/// sums.
 pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
 
 /// Length of a [`delta_key`].
@@ -66,12 +74,12 @@ pub fn size_key(time: HybridTimestamp) -> Bytes {
     time_key(SIZE_PREFIX, time).into()
 }
 
-/// Returns the key of the pack whose last row has this time.
+/// Returns the key of the pack whose last size record has this time.
 pub(super) fn size_pack_key(time: HybridTimestamp) -> Bytes {
     time_key(SIZE_PACK_PREFIX, time).into()
 }
 
-/// Returns the key of the bucket that begins at this time.
+/// Returns the key for the sums of the size records of the 10 minutes from `start`.
 pub(super) fn size_bucket_key(start: ClusterTime) -> Bytes {
     time_key(SIZE_BUCKET_PREFIX, HybridTimestamp::from_time(start)).into()
 }
@@ -80,8 +88,8 @@ fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
     numbered_key(prefix, time.packed(), 16)
 }
 
-/// A prefix and a hexadecimal number of at least `min_digits` digits. Each renewal needs several,
-/// and `format!` is slower.
+/// Returns the prefix, followed by the number in at least `min_digits` hexadecimal digits. It
+/// avoids the slower `format!`, because each renewal needs several keys.
 fn numbered_key(prefix: &[u8], number: u64, min_digits: u32) -> Vec<u8> {
     let digits = (u64::BITS - number.leading_zeros())
         .div_ceil(4)
@@ -192,7 +200,8 @@ fn checked_array<const N: usize>(
         .map_err(|_| RecordError::invalid(what, entry.mod_revision, format!("expected {N} bytes")))
 }
 
-/// The damage of a value below [`LEASE_PREFIX`], other than a snapshot or a delta.
+/// Decodes one of the small values below [`LEASE_PREFIX`], and returns the error if it is damaged.
+/// Snapshots and deltas are not checked.
 pub(super) fn find_damage(entry: &Entry) -> Option<RecordError> {
     match &*entry.key {
         EPOCH_KEY => decode_takeover(entry).err(),
@@ -271,7 +280,7 @@ pub enum RecordError {
     /// The format can't represent the batch.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The batch is too large for a record.
+    /// The encoded batch is too large for a snapshot.
     #[error(transparent)]
     TooLarge(#[from] RecordFormatError),
     /// A stored value is damaged, or a delta can't be applied to the batch before it.
@@ -313,7 +322,7 @@ pub enum RecordError {
     /// The snapshot is missing, but deltas exist or a batch was read before.
     #[error("the snapshot (key lease/batch) is missing")]
     MissingSnapshot,
-    /// The store returned fewer results than the transaction has reads.
+    /// The store returned only this many results, fewer than the transaction has reads.
     #[error("the store returned {0} results, but the transaction has at least 4 reads")]
     MissingReads(usize),
 }
@@ -327,7 +336,8 @@ impl RecordError {
         )
     }
 
-    /// Turns the error of a lost value into `None`.
+    /// Returns `None` if the value is missing or damaged, so that a reader can skip it. Other
+    /// errors are passed on.
     pub(crate) fn skip_lost<T>(decoded: Result<T, Self>) -> Option<Result<T, Self>> {
         Some(decoded).filter(|result| !result.as_ref().is_err_and(Self::is_loss))
     }

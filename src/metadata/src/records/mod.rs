@@ -1,4 +1,5 @@
-//! How leases are stored in the metastorage.
+//! How leases, and all other data of a cluster, are stored in the metastorage. A driver only
+//! returns requests, and this module turns them into transactions on these keys:
 //!
 //! | key | value |
 //! |---|---|
@@ -7,13 +8,13 @@
 //! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
 //! | `lease/epoch` | the time of the last takeover, and the nonce of its driver. The revision of this key is the **epoch** |
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
-//! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
-//! | `lease/waits` | the lease interval, maximum skew and takeover time that are in force. Written with a batch |
+//! | `lease/done` | the **Done** reports that let the batch of this revision replace leases without waiting for the maximum skew: for each holder its id, and the time up to which it has stopped using its leases |
+//! | `lease/waits` | the lease interval, maximum skew and takeover time that every driver must allow for. Written with a batch |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `cluster/identity` | tables, members and settings; see [`cluster`] |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRecord`]: the size of the batch written at that time |
-//! | `size-packs/` + the same | a [pack](sizes::pack) of the size records of up to 10 minutes, until that time |
-//! | `size-buckets/` + the same | `SizeSums` of the old size records of the 10 minutes from that time |
+//! | `size-packs/` + packed timestamp | a [pack](sizes::pack) of the size records of up to 10 minutes, until that time |
+//! | `size-buckets/` + packed timestamp | a **bucket**: the `SizeSums` of the old size records of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
 //! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
 //! | `scenario/definition`, `scenario/progress` | the scenario of `leasehold run`, and its position; see [`scenario`] |

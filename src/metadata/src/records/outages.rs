@@ -38,7 +38,8 @@ const LAST_KEY: &[u8] = b"outage/last";
 /// Maximum size of the values of all ended outages, bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The oldest outages are deleted after this number of new ones.
+/// Each time this number of new outages has been recorded, the oldest ones above the limits are
+/// deleted.
 pub const PRUNE_EVERY: u64 = 64;
 
 /// How often a write is tried while other writes change the log at the same moment.
@@ -47,7 +48,8 @@ const MAX_WRITE_ATTEMPTS: usize = 4;
 /// Number of values that are read at a time.
 const PAGE_SIZE: usize = 128;
 
-/// An LZ4 block has at least one byte for this many of its content.
+/// LZ4 can't compress by more than this factor. It limits the memory that a damaged length can make
+/// the decoder allocate.
 const MAX_LZ4_RATIO: usize = 256;
 
 fn key(prefix: &[u8], number: u64) -> Bytes {
@@ -80,7 +82,8 @@ fn encode(record: &OutageRecord) -> Bytes {
     with_checksum(&value).into()
 }
 
-/// Decodes a value. Without `with_groups`, the record has no groups, which is much faster.
+/// Decodes a stored outage record. If `with_groups` is false, its set of partitions is left empty,
+/// which is much faster.
 fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError> {
     let content = checked("outage", entry)?;
     let decode = || {
@@ -180,8 +183,8 @@ fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> 
     operations
 }
 
-/// Stores outages and the progress without conditions, for a store on which no driver records
-/// outages: that of an import or of a simulation. May block.
+/// Stores outage records and the [`OutageProgress`] without conditions. This is only for a store in
+/// which no driver records outages, as in an import or a simulation. May block.
 ///
 /// # Errors
 /// If the store can't be written.
@@ -226,9 +229,9 @@ fn version_of(last: Option<&Entry>) -> u64 {
         .map_or(0, |progress| progress.version)
 }
 
-/// Stores outages if the conditions hold and the log has the version that the write follows. With
-/// another version, the reply has the stored outages. An outage that is stored as ended is not
-/// changed.
+/// Stores outage records if the conditions hold and the stored outage log has the version
+/// `write.previous_version`. If it has another version, the reply contains the stored outages, so
+/// that the driver can catch up. An outage that is stored as ended is not changed.
 pub(super) fn write(
     store: &dyn Metastorage,
     conditions: &[Condition],
@@ -336,14 +339,14 @@ fn scan_ended<E: From<StoreError>>(
     }
 }
 
-/// The operations whose results [`decode_stored`] decodes.
-/// They have a result only for keys that exist.
+/// The reads whose results [`decode_stored`] decodes. Both read a prefix, so a missing key gives no
+/// result at all instead of `None`.
 pub(super) fn read_operations() -> [Op; 2] {
     [LAST_KEY, OPEN_PREFIX].map(|prefix| Op::GetPrefix(prefix.into()))
 }
 
-/// Decodes what a driver needs of the outages. It skips damaged values: these must not keep it from
-/// renewing leases.
+/// Decodes the open outages and the progress of the outage log. Damaged values are skipped, because
+/// they must not keep a driver from renewing leases.
 pub(super) fn decode_stored(
     store: &dyn Metastorage,
     entries: &[Option<Entry>],
@@ -364,8 +367,9 @@ pub(super) fn decode_stored(
     Ok(stored)
 }
 
-/// The progress according to the stored outages. An outage with a number that is in use would not
-/// be stored.
+/// Works out the highest outage number and the latest end from the outage records, when
+/// `outage/last` is missing or damaged. Counting from 0 again would lose new outages, because a
+/// number that is stored as ended is never overwritten.
 fn rebuild_progress(
     store: &dyn Metastorage,
     open: &[OutageRecord],
@@ -406,18 +410,18 @@ pub fn read_stored(store: &dyn Metastorage) -> Result<StoredOutages, StoreError>
 /// Selects outages. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct OutageFilter {
-    /// Only those that lasted at this time or later.
+    /// Selects only outages that had not ended before this time.
     pub since: ClusterTime,
-    /// Only those that began before this time.
+    /// Selects only outages that began before this time.
     pub until: Option<ClusterTime>,
-    /// Only those of leases of this node.
+    /// Selects only outages that affected leases of this node.
     pub node: Option<NodeName>,
-    /// Only those of this table, zone or partition.
+    /// Selects only outages that affected this table, distribution zone or partition.
     pub group: Option<GroupSelection>,
 }
 
 impl OutageFilter {
-    /// Whether it selects an outage.
+    /// Whether the outage meets all conditions of the filter.
     pub fn matches(&self, record: &OutageRecord) -> bool {
         let outage = &record.outage;
         let has_group = |selection: GroupSelection| {
@@ -462,7 +466,8 @@ pub fn list(
     filter: &OutageFilter,
     unstored: &[Arc<OutageRecord>],
 ) -> Result<OutageList, ReadError> {
-    // Open ones first: an outage that ends in between is then read twice instead of never.
+    // Open outages are read before ended ones. An outage that ends between the two reads is then
+    // found twice instead of never.
     let mut found = BTreeMap::new();
     let mut add = |record: &OutageRecord| {
         let outage = filter.matches(record).then(|| record.outage.clone());
@@ -491,7 +496,8 @@ pub fn list(
     })
 }
 
-/// Which outages an import can't find. `None` for another cluster, or if its record can't be read.
+/// A note for the user about which outages the import of this cluster could not find. `None` if the
+/// cluster was not imported, or its cluster record can't be read.
 fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
     let catalog = read_catalog(store).ok()??;
     let record = catalog.record();
@@ -499,7 +505,8 @@ fn describe_import(store: &dyn Metastorage) -> Option<&'static str> {
              the leases are renewed meanwhile. It shows a crash only after the detection and the rest of the lease." })
 }
 
-/// Reads one outage. `unstored` is as for [`list`]. May block.
+/// Reads the outage with this number. `unstored` are open outages that may be newer than the stored
+/// ones, and take precedence. May block.
 ///
 /// # Errors
 /// If the store can't be read, or the outage is damaged.

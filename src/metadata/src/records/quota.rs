@@ -9,8 +9,9 @@ use leasehold_metastorage::store::{
 
 use crate::records::keys::HEARTBEAT_KEY;
 
-/// The revision up to which history must be compacted whatever its age, if the store needs that.
-/// Only the revisions since the last heartbeat stay, which watchers may not have received yet.
+/// If the store is short of space, returns the revision up to which its history must be compacted,
+/// whatever its age. Only the revisions since the last heartbeat stay, because watchers may not
+/// have received them yet.
 pub(super) fn revision_to_compact(
     store: &dyn Metastorage,
     usage: Option<QuotaUsage>,
@@ -35,7 +36,8 @@ pub(super) fn prepare_swap(
         return Ok(());
     };
     if let Some(revision) = revision_to_compact(store, Some(usage))? {
-        // The record may be needed for a new node, so it is stored even if this fails.
+        // A new node may depend on the new cluster record, so a failed compaction must not keep it
+        // from being stored.
         let _ = store.compact(revision);
     }
     if creates_tables && usage.is_nearly_full() {

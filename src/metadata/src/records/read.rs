@@ -1,4 +1,5 @@
-//! Reading the stored leases, or the last record alone.
+//! Reads the stored leases, which are a snapshot with its deltas applied, now or at an earlier
+//! revision. A *record* here is one stored batch: a snapshot or a delta.
 
 use leasehold_format::codec::delta::{DeltaError, DeltaLog};
 use leasehold_format::codec::record::{RecordFormatError, decode_record};
@@ -31,12 +32,12 @@ pub struct StoredState {
     pub delta_log: DeltaLog,
     /// Format of the snapshot; `None` in an empty store.
     pub snapshot_format: Option<Format>,
-    /// Size of the last record, bytes.
+    /// Size of the last stored snapshot or delta, bytes.
     pub record_bytes: u64,
 }
 
 impl StoredState {
-    /// The leases.
+    /// The leases after all deltas have been applied.
     pub fn batch(&self) -> &LeaseBatch {
         self.delta_log.batch()
     }
@@ -107,7 +108,8 @@ impl StoredState {
                 DeltaError::UnknownVersion(_) => RecordError::unsupported("delta", revision, error),
                 _ => RecordError::invalid("delta", revision, error),
             })?;
-        // The changes would be those since an earlier state than this one.
+        // A delta that overwrites the last one may only renew. Anything else means that writes were
+        // missed, and `changes` would be relative to an earlier state than `self`.
         if before.is_some() && !delta_log.ends_with_renewal() {
             return Err(missing_delta);
         }
@@ -135,8 +137,8 @@ pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
         .map_err(|error| RecordError::unsupported("batch", revision, error))
 }
 
-/// Reads the time of the last heartbeat, now or at a revision. If that is lost, returns the time of
-/// the last batch. May block.
+/// Reads the time of the last heartbeat, now or at a revision. If the heartbeat is missing or
+/// damaged, returns the time of the last batch. May block.
 ///
 /// # Errors
 /// If the store can't be read.
@@ -147,7 +149,7 @@ pub fn read_time(
     if let Some(Ok(time)) = store.get(HEARTBEAT_KEY, at)?.as_ref().map(decode_time) {
         return Ok(Some(time));
     }
-    let last_row = store
+    let last_size_record = store
         .range(&Range {
             at,
             limit: Some(1),
@@ -155,7 +157,7 @@ pub fn read_time(
             ..Range::prefix(SIZE_PREFIX)
         })?
         .pop();
-    Ok(last_row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
+    Ok(last_size_record.and_then(|entry| timestamp_in_key(SIZE_PREFIX, &entry.key)))
 }
 
 /// Reads the leases, now or at a revision. Returns `None` if no batch is stored. May block.
@@ -204,19 +206,20 @@ pub enum ReadError {
     Record(#[from] RecordError),
 }
 
-/// The last stored record.
+/// The last stored batch in its encoded form, with the state that is needed to decode it.
 #[derive(Clone, Debug)]
 pub struct LastRecord {
     /// The record, a snapshot or a delta. It may be damaged.
     pub entry: Entry,
-    /// The leases that a delta is based on.
+    /// The leases to which `entry` applies if it is a delta; `None` for a snapshot.
     pub previous_state: Option<StoredState>,
 }
 
-/// Reads the last record, now or at a revision. Returns `None` if there is none. May block.
+/// Reads the last snapshot or delta without decoding it, now or at a revision. Returns `None` if
+/// there is none. May block.
 ///
 /// # Errors
-/// As [`read`], but not for damage of the record itself.
+/// If the store can't be read, or the batches before that last one are damaged or missing.
 pub fn read_last_record(
     store: &dyn Metastorage,
     at: Option<Revision>,

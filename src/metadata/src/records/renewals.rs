@@ -36,7 +36,8 @@ pub struct QuietRenewals {
 }
 
 impl QuietRenewals {
-    /// Three formats in the layout `full`, and the layout `delta`.
+    /// The four ways to store `batch` that are compared: `naive`, `compact` and `columnar` in the
+    /// layout `full`, and `columnar` in the layout `delta`.
     pub fn all(batch: &LeaseBatch) -> [Self; 4] {
         let new = |format, has_deltas| Self {
             format,
@@ -55,7 +56,7 @@ impl QuietRenewals {
         ]
     }
 
-    /// Its name in JSON, and in tables.
+    /// Two names for this format and layout: an id for JSON, and a label for printed tables.
     pub fn id_and_name(&self) -> (String, String) {
         let format = self.format;
         if self.has_deltas {
@@ -65,7 +66,8 @@ impl QuietRenewals {
         }
     }
 
-    /// Whether it has the default format and layout.
+    /// Whether the renewals are stored as a cluster does by default: `columnar` in the layout
+    /// `delta`.
     pub const fn is_default(&self) -> bool {
         self.has_deltas
     }
@@ -91,7 +93,7 @@ impl QuietRenewals {
         self.write_batch(store).map(|_| ())
     }
 
-    /// Returns the size of the record.
+    /// Stores the next renewal, and returns the size of its snapshot or delta in bytes.
     pub fn write_renewal(&mut self, store: &dyn Metastorage) -> Result<u64, RenewalError> {
         advance_expiration(&mut self.batch);
         self.write_batch(store)
@@ -126,7 +128,8 @@ impl QuietRenewals {
             },
             format: self.format,
             substitute: self.format,
-            // Advances with each renewal.
+            // Each batch needs a time of its own. The expiration will do, because it advances with
+            // each renewal.
             time: self.batch.common_expiration(),
             cause: WriteCause {
                 renewal: true,

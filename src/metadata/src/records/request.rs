@@ -1,4 +1,6 @@
-//! The store requests of a driver, and their replies.
+//! The requests that a driver sends to the store, and their replies. A driver does no I/O: it
+//! returns a [`StoreRequest`] as an output, and gets the [`StoreReply`] as a later input.
+//! `write.rs` executes the requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,13 +46,13 @@ pub enum StoreRequest {
         epoch: Epoch,
         /// All batches up to this time are stored.
         time: HybridTimestamp,
-        /// Number of nodes that the driver reaches, if some group has no replica on them that
-        /// serves. 0 if the store answers too late.
+        /// Number of nodes that the driver reaches. It is only set if some partition has no
+        /// serving replica on these nodes, or to 0 if the store answers too late.
         reached_nodes: Option<u32>,
     },
     /// Store a batch of leases.
     Write(Box<BatchWrite>),
-    /// A write that changes nothing. A standby measures with it whether the store accepts writes,
+    /// A write that changes nothing. A standby uses it to measure whether the store accepts writes,
     /// and how fast.
     Probe,
     /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must
@@ -69,26 +71,29 @@ pub enum StoreRequest {
     PruneOutages(usize),
     /// Delete the store's history up to a revision.
     Compact(Revision),
-    /// Find the history to compact: that before the last batch before this time. Newer
-    /// history is included if the store has too little space.
+    /// Find the revision up to which history can be compacted, so that the last batch before this
+    /// time stays readable. A later revision is returned if the store has too little space.
     FindExpired(ClusterTime),
-    /// Pack old size records, and merge older ones into buckets.
+    /// Put old size records into packs (one value for 10 minutes), and replace older packs by their
+    /// sums.
     MergeSizes {
         /// The driver's epoch. It must be unchanged.
         epoch: Epoch,
-        /// Rows of this time and later are not packed.
+        /// Size records of this time and later are not packed.
         pack_before: ClusterTime,
-        /// Rows of this time and later are not merged. It is not after `pack_before`.
+        /// Size records of this time and later are not replaced by sums. It is not after
+        /// `pack_before`.
         merge_before: ClusterTime,
-        /// How many rows are packed and merged at a time. Boxed, because every event of a
-        /// simulation is as large as a request.
+        /// How many size records are packed and merged at a time. Boxed, because a larger request
+        /// would make every event of a simulation larger.
         limits: Box<FixedLimits>,
     },
 }
 
 impl StoreRequest {
-    /// Looks for this takeover or batch in the contents that a conflict has returned. If an earlier
-    /// copy was stored, returns the reply to that copy.
+    /// Finds out whether a conflict only means that an earlier copy of this takeover or batch was
+    /// stored, and its reply was lost. If `stored` shows that, returns the reply which that copy
+    /// would have got.
     pub fn find_in(&self, stored: &StoreContents) -> Option<StoreReply> {
         match self {
             Self::TakeEpoch { id, .. } if stored.epoch.takeover == Some(*id) => {
@@ -114,12 +119,13 @@ impl StoreRequest {
 /// A new cluster record, committed only if the stored one is unchanged.
 #[derive(Clone, Debug)]
 pub struct RecordSwap {
-    /// The stored value.
+    /// The encoded cluster record that the store must still have; `None` if it must have none.
     pub expected: Option<Bytes>,
-    /// The new record.
+    /// The cluster record to store.
     pub new: Arc<Catalog>,
-    /// The record that a command has changed. `None` for a change that the driver needs itself,
-    /// which is never refused.
+    /// If an administrator's command causes the change, the cluster record before that command.
+    /// The change is then checked against the store's capacity. `None` for a change that the
+    /// driver needs itself, which is never refused.
     pub before_command: Option<Arc<Catalog>>,
 }
 
@@ -137,7 +143,7 @@ impl RecordSwap {
 pub struct Epoch {
     /// Revision of the write; 0 if the key does not exist.
     pub revision: Revision,
-    /// The value of the key. `None` if that is missing or damaged.
+    /// The takeover that is stored in the key. `None` if the value is missing or damaged.
     pub takeover: Option<TakeoverId>,
 }
 
@@ -158,18 +164,22 @@ pub struct BatchWrite {
     pub epoch: Epoch,
     /// Revision of the previous batch; 0 if there is none.
     pub previous_revision: Revision,
-    /// Time of the previous batch, if it was written in this epoch. A restore that loses an
-    /// earlier one loses the epoch too.
+    /// Time of the previous batch, by which the commit checks that the store has not lost it.
+    /// `None` if that batch is of an earlier epoch: a restore that loses such a batch also loses
+    /// this epoch, which fails the commit anyway.
     pub previous_time: Option<HybridTimestamp>,
-    /// The stored leases that the new batch is made of.
+    /// The stored leases that the new batch continues, and the position of the next delta.
     pub delta_log: DeltaLog,
     /// The new batch.
     pub batch: LeaseBatch,
-    /// Groups whose lease changes in more than the common expiration, ascending.
+    /// The partitions whose lease changes other than by the renewal of the expiration that the
+    /// batch's leases share, in ascending order.
     pub changed: Vec<GroupId>,
-    /// The Done of each node whose leases are replaced before they have expired on every clock.
+    /// For each node whose leases this batch replaces without waiting for the maximum skew: the
+    /// time up to which the node has reported that it no longer uses them (its Done).
     pub done_until: BTreeMap<NodeId, HybridTimestamp>,
-    /// The waits to store with the batch, if the store may have others.
+    /// The timings that every driver must allow for, to be stored with the batch. `None` if the
+    /// store is known to have them already.
     pub waits: Option<Waits>,
     /// Whether to store the whole batch or a delta.
     pub record_kind: RecordKind,
@@ -238,8 +248,8 @@ pub struct WriteCause {
     pub for_tables: u32,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see
-    /// `lost`.
+    /// Whether the batch is written only to store new [`Waits`], or so that the nodes can confirm
+    /// a recent batch after the store may have lost writes (see `ledger/lost.rs` of the driver).
     pub confirmation: bool,
 }
 
@@ -302,7 +312,8 @@ pub enum StoreReply {
     Written {
         /// Revision of the change.
         revision: Revision,
-        /// The stored leases. Boxed, because every event of a simulation is as large as a reply.
+        /// The stored leases after this write. Boxed, because a larger reply would make every
+        /// event of a simulation larger.
         delta_log: Box<DeltaLog>,
     },
     /// A condition did not hold, and nothing was changed. Contains the store's contents.
@@ -331,19 +342,21 @@ pub enum StoreReply {
 /// Contents of the store, as far as a driver needs them.
 #[derive(Clone, Debug, Default)]
 pub struct StoreContents {
-    /// The epoch.
+    /// The last takeover, which says which driver may write.
     pub epoch: Epoch,
     /// Which key of the leases is missing or damaged, if one is. The other fields are then those
     /// of a store without leases.
     pub loss: Option<String>,
-    /// Which other value is damaged, if one is. It counts as missing.
+    /// Describes the damage if the epoch, the heartbeat or the waits can't be decoded. Such a
+    /// value counts as missing.
     pub damage: Option<String>,
-    /// The waits of the last active driver.
+    /// The timings that the last active driver has stored for its successors to allow for. `None`
+    /// if they are missing or damaged.
     pub waits: Option<Waits>,
     /// The outages. Only the reply to [`StoreRequest::Read`] has them.
     pub outages: StoredOutages,
-    /// The cluster record. Only that reply has it, so that a driver begins its term with the
-    /// present one.
+    /// The encoded cluster record. Only the reply to [`StoreRequest::Read`] has it, so that a
+    /// driver begins its term with the current settings and tables.
     pub record: Option<Bytes>,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
@@ -352,7 +365,7 @@ pub struct StoreContents {
     pub batch_time: Option<HybridTimestamp>,
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,
-    /// Format of their snapshot; `None` if no batch is stored.
+    /// Format of the stored snapshot; `None` if no batch is stored.
     pub snapshot_format: Option<Format>,
     /// Revision of the last heartbeat; 0 if there is none yet.
     pub heartbeat: Revision,

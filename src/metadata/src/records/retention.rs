@@ -1,4 +1,9 @@
-//! Finds the history that can be compacted.
+//! Finds the revision up to which the store's history can be compacted, for
+//! `StoreRequest::FindExpired`.
+//!
+//! The retention is set as a time, and the size records translate that into a revision. History
+//! compaction affects the whole store, so clusters that share an etcd *announce* to each other how
+//! much history they need.
 
 use std::time::Duration;
 
@@ -26,7 +31,8 @@ pub(super) fn find_expired(
     if store.is_shared() {
         by_age = match retain_history(store, by_age) {
             Ok(oldest_needed) => by_age.min(oldest_needed),
-            // A store that has reached its quota takes no announcement.
+            // A full store refuses the write by which this cluster announces the history that it
+            // needs. The compaction that frees space must go ahead anyway.
             Err(_) if by_size.is_some() => None,
             Err(error) => return Err(error),
         };
@@ -35,22 +41,26 @@ pub(super) fn find_expired(
     Ok(by_age.max(by_size))
 }
 
-/// The revision before that of the last batch before a time.
+/// The newest revision that can be compacted so that the last batch before the time `before` stays
+/// readable. `None` if no size record of such a batch can be read.
 pub(crate) fn expired_revision(
     store: &dyn Metastorage,
     before: ClusterTime,
 ) -> Result<Option<Revision>, StoreError> {
     match sizes::read_last(store, before) {
-        Ok(row) => Ok(row.map(|row| row.revision.saturating_sub(1))),
+        Ok(size_record) => {
+            Ok(size_record.map(|size_record| size_record.revision.saturating_sub(1)))
+        }
         Err(ReadError::Store(error)) => Err(error),
-        // The next request finds a later row.
+        // This size record can't be read. Nothing is compacted for its age until a later request
+        // finds a newer one.
         Err(_) => Ok(None),
     }
 }
 
-/// Announces the history that this cluster needs: that from `expired` on, or all since its
-/// creation. Returns the oldest revision that any cluster needs, or `None` while the cluster record
-/// is lost.
+/// Tells the other clusters in a shared store which history this one needs: from the revision
+/// `expired` on, or all since its creation if that is `None`. Returns the oldest revision that any
+/// cluster needs, or `None` while the cluster record is lost.
 fn retain_history(
     store: &dyn Metastorage,
     expired: Option<Revision>,
@@ -61,7 +71,8 @@ fn retain_history(
     let Ok(catalog) = Catalog::decode(record.value) else {
         return Ok(None);
     };
-    // If the drivers stop now, all history has expired after the retention time.
+    // The announcement must end by itself in case the drivers stop. After the retention time, the
+    // cluster then needs none of its history.
     let valid_for = catalog.retention().batches.min(MAX_RETAINED)
         + 2 * catalog.record().limits.cleanup_interval;
     let from = expired.unwrap_or(record.create_revision);

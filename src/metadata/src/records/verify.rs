@@ -40,13 +40,13 @@ pub struct VerifyReport {
     pub compacted: Revision,
     /// Number of batches read.
     pub batches: u64,
-    /// Number of these that were stored as deltas.
+    /// Number of the batches read that were stored as deltas.
     pub deltas: u64,
     /// Number of deltas whose leases can't be checked, because an earlier batch is damaged.
     pub unchecked: u64,
     /// Number of size records read.
     pub size_records: u64,
-    /// Number of buckets of merged size records read.
+    /// Number of buckets read. A bucket has the sums of the old size records of 10 minutes.
     pub size_buckets: u64,
     /// Whether further size records were not read, because reading ended at a damaged one.
     pub has_unread_size_records: bool,
@@ -95,7 +95,8 @@ pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyRepor
 struct Verifier<'a> {
     store: &'a dyn Metastorage,
     history_checker: HistoryChecker,
-    /// A compaction may have deleted the Done of the batches before this revision.
+    /// For batches before this revision, history compaction may have deleted the Done reports that
+    /// allowed their leases to start without the wait for the maximum skew.
     done_known_from: Revision,
     /// The leases after the last batch; `None` if they are unknown because of damage.
     state: Option<StoredState>,
@@ -111,14 +112,15 @@ struct CheckedBatch {
 }
 
 impl Verifier<'_> {
-    /// Checks the values that are older than the history. Returns the batches among them.
+    /// Checks the values that were written in compacted revisions but are still stored. Returns the
+    /// valid batches among them.
     fn check_compacted(&mut self) -> Result<Vec<CheckedBatch>, StoreError> {
         let revision = self.report.revision;
         let compacted = self.report.compacted;
         let first = (compacted < revision).then(|| compacted.saturating_add(1));
         self.done_known_from = match self.store.get(DONE_KEY, first) {
             Ok(done) => done.map_or(0, |entry| entry.mod_revision),
-            // `check_values` reports the error.
+            // `check_values` below reads the key again, and reports the error.
             Err(_) => compacted.saturating_add(1),
         };
         self.check_values(first, 0..=compacted, None)
@@ -183,7 +185,7 @@ impl Verifier<'_> {
             match watch.next(Duration::ZERO) {
                 Ok(None) => break,
                 Ok(Some(event)) => {
-                    self.check_gap(next, event.revision);
+                    self.check_no_revision_missing(next, event.revision);
                     next = event.revision.saturating_add(1);
                     self.check_event(&event);
                 }
@@ -200,13 +202,13 @@ impl Verifier<'_> {
                 Err(error) => return Err(error),
             }
         }
-        self.check_gap(next, last.saturating_add(1));
+        self.check_no_revision_missing(next, last.saturating_add(1));
         Ok(())
     }
 
     /// Checks that no revision is missing from `from` until before `to`. In a shared store, the
     /// missing ones are those of other users.
-    fn check_gap(&mut self, from: Revision, to: Revision) {
+    fn check_no_revision_missing(&mut self, from: Revision, to: Revision) {
         if from < to && !self.store.is_shared() {
             let what = format!("the changes of revisions {from} to {} are missing", to - 1);
             self.add_finding(Some(from), None, what);
@@ -223,7 +225,8 @@ impl Verifier<'_> {
             .changes
             .iter()
             .filter_map(|change| change.entry.as_ref());
-        // The batch is checked against the Done of the same revision.
+        // `lease/done` is read first, because its reports allow the batch of the same revision to
+        // replace leases early.
         let (done, others): (Vec<_>, Vec<_>) = entries.partition(|entry| *entry.key == *DONE_KEY);
         for entry in done.into_iter().chain(others) {
             if entry.key.starts_with(SIZE_PREFIX) {
@@ -327,7 +330,7 @@ impl Verifier<'_> {
 
     /// Compares a valid size record with its batch.
     fn check_batch_size(&mut self, checked: &CheckedBatch, size_record: &Entry) {
-        let Ok(row) = SizeRecord::from_entry(size_record) else {
+        let Ok(decoded) = SizeRecord::from_entry(size_record) else {
             return;
         };
         let batch = &checked.batch;
@@ -342,18 +345,22 @@ impl Verifier<'_> {
             .sized
             .get_or_insert_with(|| (batch.clone(), naive_size(batch)));
         let fields = [
-            ("leases", row.leases.to_string(), batch.len().to_string()),
+            (
+                "leases",
+                decoded.leases.to_string(),
+                batch.len().to_string(),
+            ),
             (
                 "record_bytes",
-                row.record_bytes.to_string(),
+                decoded.record_bytes.to_string(),
                 record.len().to_string(),
             ),
             (
                 "naive_bytes",
-                row.naive_bytes.to_string(),
+                decoded.naive_bytes.to_string(),
                 naive_bytes.to_string(),
             ),
-            ("format", row.format, format.to_owned()),
+            ("format", decoded.format, format.to_owned()),
         ];
         for (field, recorded, actual) in fields {
             if recorded != actual {
@@ -394,7 +401,7 @@ impl Verifier<'_> {
         })?;
         let mut last_revision = 0;
         let mut first_revision = None;
-        let mut check_row = |verifier: &mut Self, entry: &Entry| {
+        let mut check_next_size_record = |verifier: &mut Self, entry: &Entry| {
             verifier.report.size_records += 1;
             verifier.check_size_record(entry, last_revision, merged_until);
             last_revision = entry.mod_revision;
@@ -407,19 +414,20 @@ impl Verifier<'_> {
         };
         self.check_each(SIZE_PACK_PREFIX, |verifier, entry| {
             match pack::unpack(entry) {
-                Ok(rows) => {
-                    for row in &rows {
-                        check_row(verifier, row);
+                Ok(entries) => {
+                    for unpacked in &entries {
+                        check_next_size_record(verifier, unpacked);
                     }
                 }
                 Err(error) => verifier.add_invalid(entry, error.to_string()),
             }
         })?;
-        self.check_each(SIZE_PREFIX, check_row)?;
+        self.check_each(SIZE_PREFIX, check_next_size_record)?;
         if self.report.has_unread_size_records {
             return Ok(());
         }
-        // Older rows than the first one may have been merged or deleted.
+        // A batch without a size record is a finding only if an older size record still exists, or
+        // if none was ever merged. Otherwise its size record may have been merged or deleted.
         for batch in batches {
             let revision = batch.entry.mod_revision;
             if first_revision.map_or(merged_until.is_none(), |first| first < revision) {
@@ -453,11 +461,11 @@ impl Verifier<'_> {
         last_revision: Revision,
         merged_until: Option<ClusterTime>,
     ) {
-        let row = match SizeRecord::from_entry(entry) {
-            Ok(row) => row,
+        let decoded = match SizeRecord::from_entry(entry) {
+            Ok(decoded) => decoded,
             Err(error) => return self.add_invalid(entry, error.to_string()),
         };
-        if Some(row.time) < merged_until {
+        if Some(decoded.time) < merged_until {
             let what = "the size record is older than merged ones, so it may count twice";
             self.add_invalid(entry, what.to_owned());
         }
@@ -479,7 +487,8 @@ impl Verifier<'_> {
         self.add_finding(Some(batch.mod_revision), Some(&batch.key), what);
     }
 
-    /// Adds damage reported by the store, once: a damaged row makes later revisions unreadable too.
+    /// Adds damage that the store has reported, unless the same message is listed already. One
+    /// damaged row of the store makes later revisions unreadable too.
     fn add_damage(&mut self, revision: Option<Revision>, key: Option<&[u8]>, what: String) {
         if self.report.damage.iter().all(|known| known.what != what) {
             self.add_finding(revision, key, what);
@@ -523,7 +532,7 @@ mod tests {
 
     const FORMAT: Format = Format::CompactV2;
 
-    /// The record of an empty batch.
+    /// An empty batch, encoded as a snapshot.
     fn record() -> Vec<u8> {
         let payload = encode(FORMAT, &LeaseBatch::default()).unwrap();
         encode_record(FORMAT, &payload).unwrap()
@@ -543,9 +552,9 @@ mod tests {
         )
     }
 
-    fn put_row(row: &SizeRecord) -> Op {
-        let time = HybridTimestamp::from_time(row.time);
-        Op::Put(size_key(time), row.encode().into())
+    fn put_size_record(size_record: &SizeRecord) -> Op {
+        let time = HybridTimestamp::from_time(size_record.time);
+        Op::Put(size_key(time), size_record.encode().into())
     }
 
     fn put_batch(record: &[u8]) -> Op {
@@ -566,7 +575,7 @@ mod tests {
         for time in 1..=10 {
             commit(
                 &store,
-                vec![put_batch(&record()), put_row(&size_record(time))],
+                vec![put_batch(&record()), put_size_record(&size_record(time))],
             );
         }
         store
@@ -598,7 +607,10 @@ mod tests {
         let store = ten_batches();
         let mut damaged = record();
         *damaged.last_mut().unwrap() ^= 1;
-        commit(&store, vec![put_batch(&damaged), put_row(&size_record(11))]);
+        commit(
+            &store,
+            vec![put_batch(&damaged), put_size_record(&size_record(11))],
+        );
         commit(&store, vec![put_batch(&record())]);
         let findings = findings(&store);
         assert_eq!(findings.len(), 2);
@@ -615,14 +627,14 @@ mod tests {
         let store = ten_batches();
         let mut wrong = size_record(11);
         wrong.leases = 3;
-        commit(&store, vec![put_batch(&record()), put_row(&wrong)]);
-        commit(&store, vec![put_row(&size_record(20))]);
+        commit(&store, vec![put_batch(&record()), put_size_record(&wrong)]);
+        commit(&store, vec![put_size_record(&size_record(20))]);
         let time = HybridTimestamp::new(13, 0).unwrap();
         let invalid = Op::Put(size_key(time), (*b"{").into());
         commit(&store, vec![invalid]);
         commit(
             &store,
-            vec![put_batch(&record()), put_row(&size_record(15))],
+            vec![put_batch(&record()), put_size_record(&size_record(15))],
         );
         let findings = findings(&store);
         let expected = [

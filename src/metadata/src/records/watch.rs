@@ -20,16 +20,17 @@ use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 /// The changes of one revision.
 #[derive(Clone, Debug, Default)]
 pub struct WatchedRevision {
-    /// The revision.
+    /// The store's revision at which these changes were made.
     pub revision: Revision,
     /// Whether a driver has taken the epoch.
     pub is_new_epoch: bool,
     /// Time of a new heartbeat, on the active driver's clock.
     pub heartbeat: Option<HybridTimestamp>,
-    /// Number of nodes that the active driver reaches, if its heartbeat says that these are too
-    /// few.
+    /// Number of nodes that the active driver reaches. The driver stores it with a heartbeat only
+    /// if some partition has no replica on these nodes, or as 0 if the store is too slow.
     pub reached_nodes: Option<u32>,
-    /// The stored waits, if the watch has seen them and they are readable.
+    /// The stored timings that every driver must allow for. `None` if the watch has not seen them
+    /// yet, or they are damaged.
     pub waits: Option<Waits>,
     /// Whether keys were deleted, other than the deltas that a snapshot replaces.
     pub has_deletions: bool,
@@ -102,10 +103,12 @@ impl WatchDecoder {
         if decoded.is_new_epoch || decoded.heartbeat >= self.latest_heartbeat {
             self.latest_heartbeat = decoded.heartbeat;
         } else {
-            // The number in a delayed heartbeat is outdated.
+            // This heartbeat was delayed, and stored after a newer one. So its number of reached
+            // nodes is outdated.
             decoded.reached_nodes = None;
         }
-        // Reading the leases again can be ahead of the watch.
+        // After `read_again`, the state can be ahead of the watch, and then includes this event's
+        // batch already.
         if event.revision <= self.state.revision {
             return Ok(decoded);
         }
@@ -206,7 +209,8 @@ impl WatchDecoder {
         Ok(Some((state, changes.into())))
     }
 
-    /// Compares a state with the last known one. Equal rows are shared in memory.
+    /// Returns `state` with its changes since the last known state. Unchanged leases share their
+    /// memory with that state.
     fn compare(&self, mut state: StoredState) -> (StoredState, LeaseChanges) {
         if self.state.delta_log.batch().is_empty() {
             let changes = LeaseChanges::all_of(state.delta_log.batch().clone());

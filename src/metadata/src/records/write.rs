@@ -1,4 +1,8 @@
-//! Execution of a driver's store requests, and the encoding of batches.
+//! Executes a driver's store requests, and encodes its batches. The daemon and the simulator both
+//! call [`execute_request`], so every grant and renewal reaches the store through this file.
+//! `commit.rs` has the conditions of the transactions.
+//!
+//! A *record* without a qualifier is an encoded batch here: a snapshot or a delta.
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::record::encode_record;
@@ -30,8 +34,9 @@ use crate::records::request::{
 use crate::records::retention::find_expired;
 use crate::records::sizes::{self, SizeRecord};
 
-/// Executes a driver's request. `encoded` is the record of a batch write, if the caller has encoded
-/// it already, to measure the time or to add to its size record. May block.
+/// Executes a driver's request. For the write of a batch, the caller can pass the result of
+/// [`encode`] as `encoded`, if it wants to time the encoding or to complete the size record. May
+/// block.
 pub fn execute_request(
     store: &dyn Metastorage,
     request: StoreRequest,
@@ -124,7 +129,8 @@ fn read_contents() -> Vec<Op> {
     ]
 }
 
-/// Returns `reply` with the contents, or why the driver can't use them.
+/// Decodes the results of [`read_contents`], and wraps them with `reply`. If that fails, returns a
+/// reply with the reason instead.
 fn contents_reply(
     store: &dyn Metastorage,
     entries: &[Option<Entry>],
@@ -152,7 +158,8 @@ fn decode_contents(
     };
     let revision = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.mod_revision);
     let (state, loss) = match StoredState::from_entries(leases) {
-        // Damage in transit is not the same in a second read.
+        // The leases may have been damaged only on their way from the store. They count as lost
+        // only if a second read shows the same damage. Otherwise this request fails.
         Err(error @ RecordError::Invalid { .. })
             if StoredState::from_entries(&read_entries(store, None)?)
                 .err()
@@ -252,13 +259,15 @@ fn write_batch(
             delta_log: Box::new(encoded.delta_log(outcome.revision)),
         }),
         Ok(mut outcome) => {
-            let own_row = outcome.reads.pop().flatten();
+            let own_size_record = outcome.reads.pop().flatten();
             let mut reply = contents_reply(store, &outcome.reads, StoreReply::Conflict);
             if let StoreReply::Conflict(stored) = &mut reply
                 && stored.epoch == write.epoch
             {
-                stored.batch_time = match own_row {
-                    Some(row) if row.mod_revision == stored.revision => Some(write.time),
+                stored.batch_time = match own_size_record {
+                    Some(size_record) if size_record.mod_revision == stored.revision => {
+                        Some(write.time)
+                    }
                     _ => read_batch_time(store, write, stored.revision)?,
                 };
             }
@@ -268,8 +277,8 @@ fn write_batch(
             let reason = describe_too_large(write, &encoded, limit, hint);
             Ok(StoreReply::Unencodable(reason))
         }
-        // A snapshot deletes each delta with an operation of its own, and their number is limited
-        // too.
+        // The store also limits the number of operations in a transaction. A snapshot can exceed
+        // that limit, because it needs one for each delta that it deletes.
         Err(error @ StoreError::Invalid(_)) => Ok(StoreReply::Unencodable(error.to_string())),
         Err(error) => Err(error),
     }
@@ -317,14 +326,17 @@ fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
     values
 }
 
-/// The time of the last batch, if the heartbeat may have an earlier one.
+/// Reads the time of the last batch if it is not before the stored heartbeat. A new driver needs
+/// the latest stored time to check its clock.
 ///
-/// A driver sends heartbeats from its takeover on, before it has read the store. If it was frozen,
-/// they replace the stored time by an earlier one (`own-heartbeat-hides-last-batch.toml`).
+/// The heartbeat can be the older of the two, because a driver sends heartbeats from its takeover
+/// on, before it has read the store. If that driver was frozen, they replace the stored time by an
+/// earlier one. See the scenario `own-heartbeat-hides-last-batch`.
 ///
-/// This takes another call, for which an ordinary takeover has no time. So it is left out if the
-/// heartbeat is not of that kind, unless the leases had expired by then. The expiration of a valid
-/// lease shows a driver well enough how far cluster time has come.
+/// This read takes another call, for which an ordinary takeover has no time. So it is only made if
+/// the heartbeat is from an epoch that has no batch yet, or if all leases had expired by the time
+/// of the heartbeat. Otherwise the expiration of a valid lease shows a driver well enough how far
+/// cluster time has come.
 fn read_later_batch_time(
     store: &dyn Metastorage,
     contents: &StoreContents,
@@ -344,12 +356,12 @@ fn read_later_batch_time(
         reverse: true,
         ..Range::prefix(SIZE_PREFIX)
     };
-    let row = store.range(&range)?.pop();
-    Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
+    let size_record = store.range(&range)?.pop();
+    Ok(size_record.and_then(|size_record| timestamp_in_key(SIZE_PREFIX, &size_record.key)))
 }
 
 /// The time of the batch that was stored at a revision in place of `write`. `None` if it is older
-/// than the epoch, or its size row is not the last one.
+/// than the epoch, or its size record is not the last one.
 fn read_batch_time(
     store: &dyn Metastorage,
     write: &BatchWrite,
@@ -363,18 +375,18 @@ fn read_batch_time(
         reverse: true,
         ..Range::prefix(SIZE_PREFIX)
     };
-    // etcd sorts a whole range to read it backwards.
+    // The range is kept short if possible, because etcd sorts a whole range to read it backwards.
     if let Some(time) = write
         .previous_time
         .filter(|_| revision > write.previous_revision)
     {
         range.start = size_key(time).to_vec();
     }
-    let row = store
+    let size_record = store
         .range(&range)?
         .pop()
-        .filter(|row| row.mod_revision == revision);
-    Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
+        .filter(|size_record| size_record.mod_revision == revision);
+    Ok(size_record.and_then(|size_record| timestamp_in_key(SIZE_PREFIX, &size_record.key)))
 }
 
 /// Replaces the cluster record, unless a command has made the cluster too large.
@@ -411,14 +423,14 @@ fn merge_sizes(
     Ok(StoreReply::Committed(store.invoke(transaction)?.revision))
 }
 
-/// The record of a batch write.
+/// A batch that is encoded as a snapshot or a delta, and ready to be stored.
 #[derive(Clone, Debug)]
 pub struct EncodedBatch {
-    /// The size record that is stored with the record.
+    /// The size record that is stored with the batch. The caller may add to it before the write.
     pub size_record: SizeRecord,
     record: Vec<u8>,
     record_kind: RecordKind,
-    /// Format of the record; for a delta, the format of snapshots.
+    /// Format of the encoded batch; for a delta, the format of snapshots.
     format: Format,
     /// The leases that are stored after the write. The revision of a new snapshot is not known
     /// yet.
@@ -437,7 +449,8 @@ pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
             .make_or_replace_delta(batch, &write.changed)?;
         return Ok(EncodedBatch::new(write, record, write.format, delta_log));
     }
-    // Readers apply deltas to the normalized form.
+    // A reader decodes a snapshot in its normalized form, and applies later deltas to that. So the
+    // writer must continue from the same form.
     batch.normalize_expirations();
     let written = batch.clone();
     batch.normalize_dictionary();
@@ -475,7 +488,7 @@ impl EncodedBatch {
         }
     }
 
-    /// Size of the record, bytes.
+    /// Size of the snapshot or delta with its header, bytes.
     pub fn bytes(&self) -> u64 {
         self.record.len() as u64
     }
@@ -496,13 +509,13 @@ fn describe_too_large(
     limit: u64,
     hint: &str,
 ) -> String {
-    // The row in `encoded` also counts bytes of earlier transactions, to which this limit does not
-    // apply.
-    let row = SizeRecord::of(write, encoded.format, encoded.bytes());
+    // The size record in `encoded` also counts bytes of earlier transactions, to which this limit
+    // does not apply.
+    let size_record = SizeRecord::of(write, encoded.format, encoded.bytes());
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
          transaction{hint}",
-        row.format, row.record_bytes, row.leases
+        size_record.format, size_record.record_bytes, size_record.leases
     );
     let is_delta = write.record_kind == RecordKind::Delta;
     let batch = write.batch.clone().normalized();
@@ -513,7 +526,7 @@ fn describe_too_large(
             return None;
         }
         let bytes = encode_full(&batch, variant).ok()?.len() as u64;
-        let is_below_limit = bytes + row.bookkeeping_bytes <= limit;
+        let is_below_limit = bytes + size_record.bookkeeping_bytes <= limit;
         is_below_limit.then(|| format!("{bytes} bytes in {format} (--format {format})"))
     });
     let sizes: Vec<_> = sizes.collect();

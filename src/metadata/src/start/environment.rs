@@ -8,7 +8,8 @@ use leasehold_format::model::time::WallTime;
 /// What the rules of a start need from the machine. The daemon has the real one, and tests have
 /// their own.
 pub trait Environment {
-    /// The wall clock.
+    /// The machine's present time. It numbers a new generation, and starts the time of a new
+    /// cluster.
     fn wall_clock(&self) -> WallTime;
 
     /// A random number that no other process draws.

@@ -1,4 +1,5 @@
-//! [`StartError`] and [`Refusal`].
+//! The errors with which `init`, `driver` and `run` refuse to create or continue a cluster. Their
+//! messages tell the operator what to do instead.
 
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metastorage::store::StoreError;
@@ -26,7 +27,7 @@ pub enum StartError {
         /// The id that the driver was given.
         given: ClusterId,
     },
-    /// The store has this number of leases, but no record of their tables.
+    /// The store has this number of leases, but no cluster record that lists their tables.
     #[error(
         "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
     )]
@@ -72,12 +73,12 @@ pub enum Refusal {
     /// A restore is running, or was interrupted.
     #[error("the store has an unfinished restore: run `leasehold restore` again")]
     UnfinishedRestore,
-    /// A driver has found no record.
+    /// A driver has found no cluster record.
     #[error(
         "the store has no cluster: check --store and --data, or give them to `leasehold init` to create the cluster"
     )]
     NoCluster,
-    /// A driver has found the record of a simulation.
+    /// A driver has found a cluster that only a simulation has used.
     #[error(
         "the store has only a simulated cluster: check --store and --data, or give them to `leasehold init` to create the cluster"
     )]
@@ -95,7 +96,7 @@ pub enum Refusal {
         /// The id of the request.
         given: ClusterId,
     },
-    /// `init` has found leases without a record, and was not given their cluster's id.
+    /// `init` has found leases without a cluster record, and was not given their cluster's id.
     #[error(
         "the store has leases, but their cluster record is lost; nothing was changed. Bring the cluster back with --cluster-id, which is in the logs of its drivers and nodes"
     )]

@@ -104,8 +104,8 @@ impl InitRequest {
     }
 }
 
-/// Executes a request: stores the record in one conditional write. `is_shared` says whether drivers
-/// may run on the store. May block.
+/// Executes a request: stores the cluster record in one conditional write. `is_shared` says whether
+/// drivers may run on the store. May block.
 ///
 /// # Errors
 /// If the settings are invalid, the store fails, or it has data that the request does not allow to

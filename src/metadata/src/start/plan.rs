@@ -1,4 +1,6 @@
-//! [`Start`]: the stored cluster with the settings of a starting process.
+//! [`Start`]: combines the stored cluster with the settings of a starting process. `init`, `driver`
+//! and `run` all first plan the new cluster record here, and then commit it. "Record" in this file
+//! means the cluster record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +28,13 @@ use crate::start::environment::Environment;
 use crate::start::error::StartError;
 use crate::start::resize::resize;
 
-/// The time in which running drivers store a lost record again. A process waits that long before it
-/// changes a shared store.
+/// Running drivers store a lost cluster record again within this time. A process waits that long
+/// before it changes a shared store, so that it does not act on a record that is about to be
+/// repaired.
 pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
 
-/// A driver can't see that its store has become an older one, so it would not wait for the longer
+/// The warning for an operator who raises the lease interval or the maximum skew. If an older copy
+/// of the store is put back, a driver can't see that, and would not wait long enough for the longer
 /// leases.
 const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a backup of etcd or a copy of the\n\
     data directory from before now, run `leasehold init --cluster-id` on it before\n\
@@ -42,12 +46,12 @@ pub struct Start {
     pub stored_settings: Settings,
     /// The given settings on top of the stored ones.
     pub settings: Settings,
-    /// Their configuration.
+    /// The validated configuration that results from `settings`.
     pub config: ClusterConfig,
     /// What changes in the stored cluster, for the user.
     pub notes: Vec<String>,
-    /// The record to store, without its new version. It has no scenario, unless the caller sets
-    /// `operations_from`.
+    /// The cluster record to store. [`commit`](Self::commit) adds its new version. It ends any
+    /// stored scenario, unless the caller sets `operations_from` in its settings.
     pub record: ClusterRecord,
     /// The cluster time at which a simulation continues.
     pub time: ClusterTime,
@@ -55,9 +59,9 @@ pub struct Start {
     leases: StoredLeases,
 }
 
-/// A start whose record is stored.
+/// The result of a start, after its cluster record has been stored.
 pub struct Started {
-    /// The stored record.
+    /// The cluster record that the store has now.
     pub catalog: Arc<Catalog>,
     /// The configuration of the process.
     pub config: ClusterConfig,
@@ -65,7 +69,7 @@ pub struct Started {
     pub notes: Vec<String>,
     /// The leases that the store had.
     pub leases: StoredLeases,
-    /// Whether the store had a record before.
+    /// Whether the store had a cluster record before, so that an existing cluster continues.
     pub is_resumed: bool,
 }
 
@@ -109,13 +113,15 @@ impl Start {
             check_not_nested(store)?;
         }
         let leases = StoredLeases::read(store)?;
-        // An outage can be stored long after the last batch.
+        // The cluster must continue after every stored time, and an outage can be stored long after
+        // the last batch.
         let outage_time = HybridTimestamp::from_time(outages::read_stored(store)?.progress.time);
         let time = match leases.time {
             Some(time) => time.max(outage_time).time() + MILLISECOND,
             None => environment.wall_clock().to_cluster_time().floor_millis(),
         };
-        // A driver would drop the size records of an earlier build when it merges them.
+        // Refuse a store whose size records an earlier build has written. A driver can't decode
+        // them, and would drop them when it merges old size records.
         if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time) {
             return Err(error.into());
         }
@@ -184,7 +190,7 @@ impl Start {
         };
     }
 
-    /// Whether the store has leases, and another record than that of this start.
+    /// Whether this start would change the cluster record of a store that already has leases.
     pub(super) fn changes_cluster(&self) -> bool {
         let old = self.replaced.catalog.as_ref().map(Catalog::record);
         self.leases.state.is_some() && old != Some(&self.record)
@@ -203,8 +209,8 @@ impl Start {
         expired_revision(store, self.time.floor_millis() - retention.batches)
     }
 
-    /// Stores the record. Returns `None` if another process has changed it since this start was
-    /// planned. May block.
+    /// Stores the cluster record. Returns `None` if another process has changed it since this start
+    /// was planned. May block.
     ///
     /// # Errors
     /// If the record is too large, the store fails, or a cluster was meanwhile created in a nested
@@ -220,7 +226,8 @@ impl Start {
             Some(old) => record.add_version(environment.random(), old.encoded()),
             None => record.add_version(0, &[]),
         }
-        // A size that is valid alone can be too large together with the stored tables.
+        // Decoding validates the whole record. A size that is valid alone can be too large together
+        // with the stored tables.
         let catalog = Catalog::decode(Catalog::new(record).encoded().clone())
             .map_err(|error| SettingError(error.to_string()))?;
 
@@ -300,7 +307,8 @@ fn change_record(
     let mut notes = Vec::new();
     let changes = resize(record, &before, &after, given, may_resize)?;
     if changes.is_empty() {
-        // The size of the first start stays stored, so that it continues to fit.
+        // The stored size stays that of the first start, even if commands have created tables
+        // since. So the flags of that start continue to be accepted.
         after.cluster = ClusterShape {
             drivers: after.cluster.drivers,
             ..before.cluster
@@ -402,12 +410,13 @@ pub(super) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Fails if the record is damaged.
+    /// Reads the cluster record. Fails if it is damaged.
     pub(super) fn read(store: &dyn Metastorage) -> Result<Self, StartError> {
         Self::decode(store.get(RECORD_KEY, None)?.map(|entry| entry.value))
     }
 
-    /// Treats a damaged record as lost.
+    /// Reads the cluster record, and treats one with a wrong checksum as lost, so that the start
+    /// can replace it.
     pub(super) fn read_if_intact(store: &dyn Metastorage) -> Result<Self, StartError> {
         match store.get(RECORD_KEY, None)?.map(|entry| entry.value) {
             Some(value) if !ClusterRecord::is_intact(&value) => Ok(Self {

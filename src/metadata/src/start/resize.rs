@@ -10,12 +10,13 @@ use crate::catalog::tables::Objects;
 use crate::config::{ClusterConfig, Settings};
 use crate::counted::counted;
 
-/// Changes a record to the size that the user has `given`. `before` has its stored settings,
-/// `after` all settings of this start. Returns the changes, such as
-/// `drops 980 tables with 24,500 partitions`.
+/// Changes a cluster record to the size that the user has `given`. `before` has its stored
+/// settings, `after` all settings of this start. Returns the changes, such as `drops 980 tables
+/// with 24,500 partitions`, or fails if there are any and `may_change` is false.
 ///
-/// A value fits if it is that of the first start or the present one. Otherwise the first tables are
-/// kept, and new ones get new ids.
+/// A given value changes nothing if it equals the value of the cluster's first start, or the
+/// present one. If the number of tables changes, those with the lowest ids are kept, and new ones
+/// get new ids.
 pub(super) fn resize(
     record: &mut ClusterRecord,
     before: &ClusterConfig,

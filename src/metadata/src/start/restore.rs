@@ -35,7 +35,7 @@ pub struct LongestLeaseTooShort {
     pub stored: Duration,
 }
 
-/// The record of a backup, and the record that the restored store gets instead.
+/// The cluster record of a backup, and the one that the restored store gets instead.
 #[derive(Debug)]
 pub struct RestorePlan {
     backup: Catalog,
@@ -94,13 +94,13 @@ impl RestorePlan {
         Some(self.changed.as_ref()?.record().identity)
     }
 
-    /// The record of the restored cluster.
+    /// The cluster record that the restored store will have.
     pub fn catalog(&self) -> &Catalog {
         self.changed.as_ref().unwrap_or(&self.backup)
     }
 
-    /// Replaces the record in a store that has the contents of the backup, and that no other
-    /// process uses yet. May block.
+    /// Replaces the cluster record in a store that has the contents of the backup, and that no
+    /// other process uses yet. May block.
     ///
     /// # Errors
     /// If the store fails.

@@ -94,7 +94,7 @@ fn next_generation_is_later_and_does_not_shorten_an_unfinished_wait() {
         longest_lease: Some(Duration::from_secs(5)),
         ..request_for(other_id())
     };
-    // The clock has not moved.
+    // The generation must grow even though the clock has not moved.
     let second = init(&store, &request).unwrap();
     assert_eq!(second.generation, first.generation + 1);
     assert_eq!(second.wait_ms, first.wait_ms);

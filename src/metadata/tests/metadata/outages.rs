@@ -11,7 +11,9 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::OutageCause::{self, NodeLost, NodeStopped, StoreLostWrites};
-use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, StoredOutages};
+use leasehold_metadata::outages::{
+    DriverActivity, GroupState, Groups, OutageDetector, StoredOutages,
+};
 
 fn time_ms(ms: u64) -> ClusterTime {
     ClusterTime::from_millis(ms)
@@ -52,7 +54,7 @@ impl Driver {
         detector.record_topology(&Topology::default(), &topology, time_ms(0));
         detector
             .evidence
-            .record_state(DriverState::Working, time_ms(0));
+            .record_state(DriverActivity::Working, time_ms(0));
         detector.activate(StoredOutages::default(), time_ms(0));
         Self {
             detector,

@@ -24,7 +24,8 @@ fn plan(
     confirmation: Confirmation,
 ) -> Result<RestorePlan, LongestLeaseTooShort> {
     let environment = TestEnvironment::default();
-    // The cluster in the store has the first id.
+    // The stored cluster has the first id that a test environment draws. Skip that one, so that a
+    // new id differs from it.
     environment.new_cluster_id();
     RestorePlan::new(catalog(store), longest_lease, &environment, |_| {
         Ok(confirmation)
@@ -122,7 +123,7 @@ fn copy_into_another_store_has_the_leases_and_the_new_generation() {
 #[test]
 fn copy_fails_if_the_source_fails_to_read_the_leases() {
     let (cluster, _) = real_cluster();
-    // Reading the leases takes two operations.
+    // Reading the leases takes two operations, so this limit makes the read fail.
     let source = MemoryStore::with_limits(Limits {
         max_operations: 1,
         ..Limits::default()

@@ -20,7 +20,8 @@ use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use proptest::prelude::*;
 
-/// Midnight.
+/// The time of the first batch in the tests. It is midnight, so that intervals of any round width
+/// begin there.
 const START: ClusterTime = ClusterTime::from_millis(1_773_964_800_000);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -29,7 +30,7 @@ fn ts(time: ClusterTime) -> HybridTimestamp {
     HybridTimestamp::from_time(time)
 }
 
-fn row(
+fn size_record(
     time: ClusterTime,
     cause: WriteCause,
     kind: RecordKind,
@@ -45,27 +46,33 @@ fn renewal(time: ClusterTime) -> SizeRecord {
         renewal: true,
         ..WriteCause::default()
     };
-    row(time, cause, RecordKind::Delta, 100, 23)
+    size_record(time, cause, RecordKind::Delta, 100, 23)
 }
 
 fn put(store: &MemoryStore, key: &[u8], value: Vec<u8>) {
     store.invoke(Transaction::put(key, value)).unwrap();
 }
 
-fn store_of(rows: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
+fn store_of(size_records: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
     let store = MemoryStore::new();
-    for row in rows {
-        put(&store, &size_key(ts(row.time)), row.encode());
+    for size_record in size_records {
+        put(
+            &store,
+            &size_key(ts(size_record.time)),
+            size_record.encode(),
+        );
     }
     store
 }
 
-/// Renewals from [`START`] on, this far apart.
+/// A store with the size records of `count` renewals, the first at [`START`] and then one after
+/// each `interval`.
 fn renewals(count: u32, interval: Duration) -> MemoryStore {
     store_of((0..count).map(|index| renewal(START + index * interval)))
 }
 
-/// The first request packs the rows, and the second one merges these packs.
+/// Replaces the size records before a time by their sums. That takes two requests: the first packs
+/// the size records, and the second merges these packs.
 fn merge(store: &MemoryStore, before: ClusterTime) {
     pack_and_merge(store, before, before);
     pack_and_merge(store, before, before);
@@ -86,7 +93,7 @@ fn report(store: &MemoryStore, by: Duration) -> SizeReport {
     SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
 }
 
-fn single_rows(store: &MemoryStore) -> Vec<SizeRecord> {
+fn single_size_records(store: &MemoryStore) -> Vec<SizeRecord> {
     sizes::read(store, ClusterTime::ZERO, None, None).unwrap()
 }
 
@@ -98,7 +105,7 @@ fn time_between(from: ClusterTime, to: ClusterTime) -> impl Strategy<Value = Clu
     (from.millis()..to.millis()).prop_map(ClusterTime::from_millis)
 }
 
-fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
+fn arbitrary_size_records() -> impl Strategy<Value = Vec<SizeRecord>> {
     let kinds = vec![RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta];
     let values = (
         1..7 * MINUTE.millis(),
@@ -109,7 +116,7 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
     );
     prop::collection::vec(values, 0..60).prop_map(|values| {
         let mut time = START;
-        let rows = values.into_iter().map(|(gap, cause, kind, leases, bytes)| {
+        let size_records = values.into_iter().map(|(gap, cause, kind, leases, bytes)| {
             let (renewal, for_tables, denied) = cause;
             let cause = WriteCause {
                 renewal,
@@ -119,7 +126,7 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
                 ..WriteCause::default()
             };
             time += Duration::from_millis(gap);
-            let mut row = row(time, cause, kind, leases, bytes);
+            let mut size_record = size_record(time, cause, kind, leases, bytes);
             let time = (bytes % 3 == 0).then_some(bytes as f64 / 10.0);
             let figures = FormatFigures {
                 bytes: (bytes % 4 != 0).then_some(bytes / 2),
@@ -127,74 +134,80 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
                 encode_us: time,
                 decode_us: time,
             };
-            row.set_formats([figures; 3].into());
-            row.add_bookkeeping(gap % 200);
-            row.is_startup = gap % 5 == 0;
-            row
+            size_record.set_formats([figures; 3].into());
+            size_record.add_bookkeeping(gap % 200);
+            size_record.is_startup = gap % 5 == 0;
+            size_record
         });
-        rows.collect()
+        size_records.collect()
     })
 }
 
 proptest! {
     #[test]
-    fn sums_of_any_split_equal_those_of_the_rows(rows in arbitrary_rows(), part in 1..9_usize) {
+    fn sums_of_any_split_equal_those_of_the_rows(
+        size_records in arbitrary_size_records(),
+        part in 1..9_usize,
+    ) {
         let mut sums = SizeSums::default();
-        for rows in rows.chunks(part) {
-            sums.append(&SizeSums::decode(&SizeSums::of(rows).encode()).unwrap());
+        for size_records in size_records.chunks(part) {
+            sums.append(&SizeSums::decode(&SizeSums::of(size_records).encode()).unwrap());
         }
-        prop_assert_eq!(&sums, &SizeSums::of(&rows));
+        prop_assert_eq!(&sums, &SizeSums::of(&size_records));
 
         let summary = SizeSummary::from(&sums);
-        let stored: u64 = rows.iter().map(|row| row.stored_bytes).sum();
+        let stored: u64 = size_records.iter().map(|size_record| size_record.stored_bytes).sum();
         let parts = summary.bytes_by_purpose;
         prop_assert_eq!(summary.stored_bytes, stored);
         prop_assert_eq!(parts.renewals + parts.snapshots + parts.holder_changes + parts.tables + parts.bookkeeping, stored);
-        let renewals: Vec<_> = rows.iter().filter(|row| row.is_renewal()).collect();
+        let renewals: Vec<_> = size_records.iter().filter(|size| size.is_renewal()).collect();
         let gaps = renewals.windows(2).map(|pair| pair[1].time - pair[0].time);
         prop_assert_eq!(summary.longest_renewal_gap, gaps.max());
         let ends = [summary.first, summary.last].map(|end| Some(end?.leases));
-        prop_assert_eq!(ends, [rows.first(), rows.last()].map(|row| Some(row?.leases)));
+        let first_and_last = [size_records.first(), size_records.last()];
+        prop_assert_eq!(ends, first_and_last.map(|size| Some(size?.leases)));
     }
 
     #[test]
     fn merging_changes_no_report(
-        rows in arbitrary_rows(),
+        size_records in arbitrary_size_records(),
         times in prop::collection::vec(time_between(START, START + 4 * HOUR), 1..4),
     ) {
-        let store = store_of(rows.clone());
+        let store = store_of(size_records.clone());
         let before = report(&store, HOUR);
-        prop_assert_eq!(&before.summary, &SizeSummary::of(&rows));
+        prop_assert_eq!(&before.summary, &SizeSummary::of(&size_records));
         for time in times {
             merge(&store, time);
             let after = report(&store, HOUR);
             let merged = after.merged.map_or(0, |merged| merged.batches);
-            prop_assert_eq!(merged as usize + single_rows(&store).len(), rows.len());
+            prop_assert_eq!(merged as usize + single_size_records(&store).len(), size_records.len());
             prop_assert_eq!(&SizeReport { merged: None, ..after }, &before);
         }
         for by in [MINUTE, 7 * MINUTE, 15 * MINUTE] {
             let buckets = report(&store, by).buckets;
             prop_assert!(buckets.is_sorted_by(|one, next| one.to <= next.from));
             for bucket in buckets {
-                let inside = rows.iter().filter(|row| (bucket.from..bucket.to).contains(&row.time));
+                let inside = size_records
+                    .iter()
+                    .filter(|size| (bucket.from..bucket.to).contains(&size.time));
                 prop_assert_eq!(bucket.batches, inside.clone().count() as u64);
-                prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|row| row.record_bytes).max());
+                prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|size| size.record_bytes).max());
             }
         }
     }
 
     #[test]
     fn packing_changes_no_row_and_no_report(
-        rows in arbitrary_rows(),
+        size_records in arbitrary_size_records(),
         pack_before in time_between(START, START + 4 * HOUR),
         since in time_between(START - HOUR, START + 2 * HOUR),
         length in (1..5 * HOUR.millis()).prop_map(Duration::from_millis),
         limit in 1..70_usize,
     ) {
-        let store = store_of(rows);
+        let store = store_of(size_records);
         let until = Some(since + length);
         let read = || (
-            single_rows(&store),
+            single_size_records(&store),
             sizes::read(&store, since, until, Some(limit)).unwrap(),
             sizes::read_page(&store, since, until, limit).unwrap(),
             SizeReport::read(&store, since, until, BucketWidth::Fixed(MINUTE)).unwrap(),
@@ -205,8 +218,11 @@ proptest! {
     }
 
     #[test]
-    fn chosen_width_gives_the_buckets_of_that_width(rows in arbitrary_rows(), count in 1..40_u64) {
-        let store = store_of(rows);
+    fn chosen_width_gives_the_buckets_of_that_width(
+        size_records in arbitrary_size_records(),
+        count in 1..40_u64,
+    ) {
+        let store = store_of(size_records);
         merge(&store, START + HOUR.times(count % 2));
         let chosen = SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(count)).unwrap();
         prop_assert!(chosen.buckets.len() as u64 <= count);
@@ -222,7 +238,7 @@ fn stored_row_has_known_bytes() {
         for_tables: 2,
         ..WriteCause::default()
     };
-    let mut written = row(START, cause, RecordKind::Snapshot, 200, 300);
+    let mut written = size_record(START, cause, RecordKind::Snapshot, 200, 300);
     let figures = FormatFigures {
         bytes: Some(50),
         is_estimate: true,
@@ -236,8 +252,11 @@ fn stored_row_has_known_bytes() {
         "048384c9010403ad02c994025901330f000000000100000f000000000100000f0000000001000003c2cc8a"
     );
     written.revision = 1;
-    assert_eq!(single_rows(&store_of([written.clone()])), [written.clone()]);
-    // Three keys, the row, the heartbeat, and the added bytes.
+    assert_eq!(
+        single_size_records(&store_of([written.clone()])),
+        [written.clone()]
+    );
+    // Three keys, the size record, the heartbeat, and the added bytes.
     assert_eq!(written.bookkeeping_bytes, 11 + 22 + 10 + 43 + 12 + 88);
     assert_eq!(written.stored_bytes, 300 + written.bookkeeping_bytes);
     assert!(!written.formats.compact.is_estimate && written.formats.columnar.is_estimate);
@@ -248,14 +267,14 @@ fn slow_sample_changes_no_time_before_or_after_it_is_merged() {
     let times = [900.0, 3.0, 2.0, 4.0, 3.0].into_iter().zip(0..);
     let store = store_of(times.map(|(micros, index)| {
         let time = START + 4 * MINUTE * index;
-        let mut row = row(time, WriteCause::default(), RecordKind::Full, 200, 300);
+        let mut size_record = size_record(time, WriteCause::default(), RecordKind::Full, 200, 300);
         let figures = FormatFigures {
             encode_us: Some(micros),
             decode_us: Some(micros),
             ..FormatFigures::default()
         };
-        row.set_formats([figures; 3].into());
-        row
+        size_record.set_formats([figures; 3].into());
+        size_record
     }));
     let before = report(&store, MERGED_BUCKET);
     assert_eq!(before.summary.formats.naive.encode_us, Some(3.0));
@@ -294,12 +313,12 @@ fn damaged_pack_is_reported_and_costs_only_its_rows() {
     store.compact(store.revision().unwrap()).unwrap();
     let verified = verify(&store, DEFAULT_MAX_SKEW).unwrap();
     assert_eq!((verified.damaged, verified.size_records), (1, 15));
-    assert_eq!(single_rows(&store).len(), 15);
+    assert_eq!(single_size_records(&store).len(), 15);
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).merged.unwrap().batches, 15);
 }
 
-/// Replaces the value of the second key with a prefix.
+/// Overwrites the second of the keys that begin with `prefix`.
 fn damage_second(store: &MemoryStore, prefix: &[u8], value: &[u8]) {
     let entry = store.range(&Range::prefix(prefix)).unwrap().remove(1);
     put(store, &entry.key, value.to_vec());
@@ -360,7 +379,7 @@ fn damaged_bucket_stays_incomplete_when_more_rows_are_merged_into_it() {
 
 #[test]
 fn repeated_and_concurrent_merges_count_each_row_once() {
-    // More rows, and more buckets, than one transaction has.
+    // More size records, and more buckets, than one transaction has.
     for (count, interval) in [(5_000, Duration::from_millis(100)), (250, MERGED_BUCKET)] {
         let store = renewals(count, interval);
         let before = report(&store, HOUR);
@@ -375,7 +394,7 @@ fn repeated_and_concurrent_merges_count_each_row_once() {
                 });
             }
         });
-        assert_eq!(single_rows(&store), []);
+        assert_eq!(single_size_records(&store), []);
         let after = report(&store, HOUR);
         assert_eq!(
             (after.buckets, after.summary),
@@ -388,11 +407,14 @@ fn repeated_and_concurrent_merges_count_each_row_once() {
 fn merge_does_not_read_the_keys_before_the_last_bucket() {
     let store = renewals(60, MINUTE);
     merge(&store, START + 30 * MINUTE);
-    // No driver writes this row. It stands for the deleted keys, which a store would have to pass
-    // over.
+    // No driver would write a size record this old. It stands in for the deleted keys at the start
+    // of the range: the merge must not read that far back, so it leaves this one alone.
     put(&store, &size_key(ts(START)), renewal(START).encode());
     merge(&store, START + 40 * MINUTE);
-    let times: Vec<_> = single_rows(&store).iter().map(|row| row.time).collect();
+    let times: Vec<_> = single_size_records(&store)
+        .iter()
+        .map(|size_record| size_record.time)
+        .collect();
     assert_eq!(times[..2], [START, START + 40 * MINUTE]);
 }
 
@@ -400,7 +422,7 @@ fn merge_does_not_read_the_keys_before_the_last_bucket() {
 fn range_that_ends_inside_merged_rows_says_what_it_covers() {
     let store = renewals(60, MINUTE);
     merge(&store, START + 35 * MINUTE);
-    assert_eq!(single_rows(&store)[0].time, START + 30 * MINUTE);
+    assert_eq!(single_size_records(&store)[0].time, START + 30 * MINUTE);
     let covered = |since: u32, until: u32| {
         let (since, until) = (START + since * MINUTE, START + until * MINUTE);
         let width = BucketWidth::Fixed(MINUTE);
@@ -448,7 +470,8 @@ fn too_narrow_and_too_many_buckets_are_refused() {
 fn invalid_values_are_reported_and_do_not_stop_merging() {
     let store = renewals(30, MINUTE);
     merge(&store, START + 10 * MINUTE);
-    // Only the rows stay, which have no batches.
+    // These size records were written without batches. `verify` would report that in the history,
+    // so the history is compacted first.
     store.compact(store.revision().unwrap()).unwrap();
     assert_eq!(verify(&store, DEFAULT_MAX_SKEW).unwrap().damage, []);
     let first = stored_buckets(&store).remove(0);
@@ -489,20 +512,21 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
 #[test]
 fn pages_contain_every_row_once() {
     let store = MemoryStore::new();
-    // The rows of millisecond 20 are at another position of the page with each limit, or fill it.
+    // The size records of millisecond 20 are at another position of the page with each limit, or
+    // fill it.
     for (physical, logical) in [(10, 0), (20, 0), (20, 1), (20, 2), (30, 0), (40, 0)] {
         let time = HybridTimestamp::new(physical, logical).unwrap();
         put(&store, &size_key(time), renewal(time.time()).encode());
     }
     assert_eq!(store.range(&Range::prefix(SIZE_PREFIX)).unwrap().len(), 6);
     for limit in 1..8 {
-        let (mut rows, mut next) = (Vec::new(), Some(ClusterTime::ZERO));
+        let (mut size_records, mut next) = (Vec::new(), Some(ClusterTime::ZERO));
         while let Some(since) = next {
             let page = sizes::read_page(&store, since, None, limit).unwrap();
             assert!(!page.0.is_empty());
-            rows.extend(page.0);
+            size_records.extend(page.0);
             next = page.1;
         }
-        assert_eq!(rows, single_rows(&store), "limit {limit}");
+        assert_eq!(size_records, single_size_records(&store), "limit {limit}");
     }
 }

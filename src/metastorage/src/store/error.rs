@@ -1,4 +1,6 @@
-//! [`StoreError`] and its [`Reason`].
+//! The errors of all stores. The variant of a [`StoreError`] tells the caller what has become of
+//! its request, above all whether a write may have been applied. The [`Reason`] inside it describes
+//! the cause.
 
 use std::error::Error;
 use std::fmt;
@@ -6,10 +8,11 @@ use std::sync::Arc;
 
 use crate::store::Revision;
 
-/// Why a store rejected a request.
+/// Why a request to a store failed.
 ///
-/// The variant says what has become of the request, and its [`Reason`] says why. The message is
-/// complete: it includes that of the [`source`](Error::source), so print it alone.
+/// The variant says what has become of the request, and its [`Reason`] says why. The message
+/// already includes the message of the [`source`](Error::source), so don't print the chain of
+/// sources after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -29,13 +32,14 @@ pub enum StoreError {
     },
     /// A key, value or transaction exceeds a limit of the store. Nothing was changed.
     TooLarge {
-        /// "a key", "a value" or "a transaction".
+        /// What is too large, in the words of the message: "a key", "a value" or "a transaction".
         what: &'static str,
-        /// Its size in bytes.
+        /// The size of the key, value or transaction, in bytes.
         size: u64,
         /// The limit in bytes.
         limit: u64,
-        /// How to raise the limit, as the end of the sentence. Empty if it is fixed.
+        /// Text that is appended to the message and says how to raise the limit. Empty if the
+        /// limit is fixed.
         hint: &'static str,
     },
     /// An invalid transaction, for example one that writes a key twice. Nothing was changed.
@@ -107,7 +111,8 @@ impl Error for StoreError {
     }
 }
 
-/// The kind of a [`Reason`]. Decide by it, and not by the text of a message.
+/// The kind of a [`Reason`]. Code that handles an error should match on this, because the text of a
+/// message may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReasonKind {
@@ -121,7 +126,7 @@ pub enum ReasonKind {
     OtherFormat,
     /// Another process has the store open.
     InUse,
-    /// A row or a file of the store is missing, or fails its checks.
+    /// A file of the store, or a key-value pair in sled, is missing or fails its checks.
     InvalidData,
     /// Revisions are missing that the store had acknowledged.
     LostRevisions,
@@ -135,7 +140,8 @@ pub enum ReasonKind {
     NoReply,
     /// sled or the store has panicked.
     Panic,
-    /// A write has failed, and the store that was to be filled is incomplete.
+    /// A write has failed while data was being copied into a store, so that store has only a part
+    /// of the data.
     IncompleteCopy,
     /// A test or a simulation has injected the fault.
     Injected,
@@ -186,12 +192,13 @@ impl Reason {
         self
     }
 
-    /// The kind.
+    /// The category of the cause, for code that handles the error.
     pub const fn kind(&self) -> ReasonKind {
         self.kind
     }
 
-    /// What the user can do about the error, unless the message says that.
+    /// What the user can do about the error. `None` if there is no advice, or if it is part of the
+    /// message.
     pub const fn advice(&self) -> Option<&'static str> {
         self.advice
     }

@@ -1,8 +1,10 @@
-//! [`BatchLog`]: the checker's own list of the stored batches, and the check of each size record
-//! and each snapshot.
+//! The checker's own list of all stored batches. When a batch is added, this module checks its size
+//! record, and whether the driver was right to store it as a snapshot or as a delta. `history.rs`
+//! and `size_queries.rs` later compare the store with the list.
 //!
-//! Bytes are counted in the store's watch, changes by comparing two batches, and the naive size by
-//! encoding the batch. So nothing here uses the code that computes a size record.
+//! Nothing here uses the code that computes a size record, so that a mistake in that code is found.
+//! Instead, the checker counts the bytes that the store's watch delivers, finds the changes by
+//! comparing two batches, and gets the naive size by really encoding the batch.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::codec::record::decode_record;
@@ -19,28 +21,31 @@ use crate::check::stored::is_exhaustive;
 use crate::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
-/// What a size record must say about its batch.
+/// A stored batch in the checker's list. Most fields are copied from its [`SizeRecord`], and have
+/// the same meaning as there.
 #[derive(Clone, Debug)]
 pub(crate) struct LoggedBatch {
     pub revision: Revision,
-    /// True time of the write.
+    /// When the batch was stored, on the simulator's own clock.
     pub stored_at: ClusterTime,
-    /// The writer's clock.
+    /// The time of the batch, on the clock of its writer.
     pub time: ClusterTime,
     pub leases: u64,
     pub changed: u64,
     pub changed_for_tables: u64,
     pub is_renewal: bool,
     pub is_snapshot: bool,
-    /// `None` for a delta.
+    /// The format and the size of the batch if it was stored whole. `None` for a delta.
     pub whole: Option<WholeBatch>,
     pub record_bytes: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
-    /// The revision at which a fault has deleted or damaged the size record.
+    /// The revision at which a fault has deleted or damaged this batch's size record. `None` if
+    /// the size record is intact.
     pub lost_at: Option<Revision>,
-    row_key: Bytes,
-    /// Number of leases that this delta and those before it have edited. 0 for a whole batch.
+    size_record_key: Bytes,
+    /// The total number of changes to leases in all deltas since the last snapshot, up to and
+    /// including this one. 0 if this batch was stored whole.
     edits_since_snapshot: usize,
 }
 
@@ -48,44 +53,55 @@ pub(crate) struct LoggedBatch {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WholeBatch {
     pub format: Format,
-    /// Size without the header of the record.
+    /// The size of the encoded leases, without the header of the stored value.
     pub bytes: u64,
 }
 
 /// Checks the invariants `exact-sizes` and `snapshots-when-due` at each batch.
 #[derive(Debug, Default)]
 pub(crate) struct BatchLog {
-    /// In the order of their revisions.
+    /// All batches that the store has had and has not lost in a crash or a restore, ordered by
+    /// revision. Compacted batches stay in the list.
     batches: Vec<LoggedBatch>,
-    /// The write that the next revision with a batch belongs to.
+    /// The request to store a batch, kept from its arrival at the store until the store's watch
+    /// delivers the result.
     pending: Option<PendingWrite>,
-    /// Bytes of keys and values that no size record includes yet.
+    /// The bytes of the keys and values, such as heartbeats, that were stored since the last
+    /// batch. The size record of a driver's next batch must include them.
     unrecorded_bytes: u64,
-    /// Whether the next size record may include more bytes, because the watch has begun after the
-    /// previous one.
+    /// Whether the last batch was stored before the checker began to count bytes. The next size
+    /// record may then include more bytes than the checker has seen.
     has_missed_writes: bool,
-    /// The last batch with new rows, and its naive size. That size does not depend on the
-    /// expiration.
-    encoded: Option<(LeaseBatch, u64)>,
-    /// Number of batches that had new rows.
-    edited_batches: u64,
-    /// The groups that have ever had a lease.
+    /// A cache of the last batch that was encoded in the naive format, and its size in bytes. A
+    /// batch that only renews these leases has the same size.
+    last_encoded: Option<(LeaseBatch, u64)>,
+    /// The number of batches so far whose size in the `naive` format could not be taken from
+    /// `last_encoded`. In a large cluster, the checker encodes only every n-th of these batches,
+    /// and uses this counter to pick them.
+    batches_with_changes: u64,
+    /// The partitions that have ever had a lease.
     known_groups: GroupSet,
-    /// The edits that the active driver must have counted. It counts anew when it reads the
-    /// leases.
+    /// A lower bound for the driver's own count of the lease changes that it has stored in deltas.
+    /// The driver must store a snapshot when its count exceeds the number of leases. It restarts
+    /// the count at each snapshot, and whenever it reads the leases from the store.
     counted_edits: usize,
-    /// Number of snapshots that drivers may still request, because they have seen keys deleted.
+    /// How many snapshots the checker will still accept although none is due. This grows by one
+    /// whenever a driver sees that a fault has deleted keys, because the driver then stores its
+    /// next batch as a snapshot.
     snapshot_requests: u64,
+    /// Whether a fault has ever deleted or damaged a value.
     has_lost_values: bool,
+    /// Whether the store has ever crashed or been restored.
     was_truncated: bool,
-    /// Whether the store has refused a batch for its size. A driver then chooses other forms than
-    /// those of the settings.
-    has_fallback: bool,
+    /// Whether the store has ever refused a batch as too large. A driver then departs from the
+    /// configured format and layout, so the choice between snapshot and delta is not checked.
+    has_refused_large_batch: bool,
 }
 
 #[derive(Debug)]
 struct PendingWrite {
     write: BatchWrite,
+    /// `false` if the fault `concurrent-write` stores the batch.
     is_of_driver: bool,
 }
 
@@ -93,10 +109,12 @@ struct PendingWrite {
 #[derive(Debug, Default)]
 struct Differences {
     changed: u64,
-    /// The changes that give a group its first lease.
+    /// The number of partitions that get their very first lease in the newer batch.
     first_grants: u64,
-    /// The changes that deny or replace an accepted lease.
-    of_holders: u64,
+    /// The number of accepted leases that the newer batch denies or replaces. A size record must
+    /// not include these in its `changed_for_tables`, which counts only the changes that result
+    /// from creating or dropping a table.
+    holder_changes: u64,
     has_grant: bool,
     has_publish: bool,
     has_deny: bool,
@@ -109,27 +127,33 @@ impl BatchLog {
         &self.batches
     }
 
-    /// Takes the batch of the scenario's initial state, which was stored before the checker
-    /// existed.
+    /// Adds the first batch to the list, if the scenario starts with the leases of an existing
+    /// cluster. That batch was stored before the checker existed.
     pub(crate) fn add_initial(
         &mut self,
         cluster: &Cluster,
         store: &dyn Metastorage,
     ) -> CheckResult {
-        let rows = store.range(&Range::prefix(SIZE_PREFIX))?;
-        if let Some(entry) = rows.first()
+        let size_entries = store.range(&Range::prefix(SIZE_PREFIX))?;
+        if let Some(entry) = size_entries.first()
             && let Some(record) = store.get(BATCH_KEY, None)?
         {
-            let row = SizeRecord::from_entry(entry).map_err(|error| unreadable(entry, error))?;
-            self.batches
-                .push(LoggedBatch::new(cluster.now(), &record, entry, &row)?);
+            let size_record =
+                SizeRecord::from_entry(entry).map_err(|error| unreadable(entry, error))?;
+            self.batches.push(LoggedBatch::new(
+                cluster.now(),
+                &record,
+                entry,
+                &size_record,
+            )?);
             self.known_groups.extend(cluster.catalog().groups());
             self.has_missed_writes = true;
         }
         Ok(())
     }
 
-    /// Records a write that the store is about to execute, or has just executed.
+    /// Remembers a request to store a batch, so that `on_revision` can compare it with what the
+    /// store's watch delivers.
     pub(crate) fn on_write(&mut self, write: &BatchWrite, is_of_driver: bool) {
         self.pending = Some(PendingWrite {
             write: write.clone(),
@@ -140,7 +164,7 @@ impl BatchLog {
     pub(crate) fn on_driver_event(&mut self, event: &DriverEvent) {
         match event {
             DriverEvent::Active { .. } | DriverEvent::WriteConflict => self.counted_edits = 0,
-            DriverEvent::BatchTooLarge(_) => self.has_fallback = true,
+            DriverEvent::BatchTooLarge(_) => self.has_refused_large_batch = true,
             DriverEvent::BatchStored { cause, .. } if cause.snapshot => {
                 self.snapshot_requests = self.snapshot_requests.saturating_sub(1);
             }
@@ -148,18 +172,21 @@ impl BatchLog {
         }
     }
 
-    /// Records that a driver's watch has shown a deletion of keys.
+    /// Records that a driver has noticed deleted keys in the store. If a fault has ever deleted or
+    /// damaged keys, the checker then accepts one snapshot that is not due, with which the driver
+    /// repairs the stored leases.
     pub(crate) fn on_deletion_seen(&mut self) {
         if self.has_lost_values {
             self.snapshot_requests += 1;
         }
     }
 
-    /// Records that a fault has deleted or damaged these keys at a revision.
+    /// Records that a fault has deleted or damaged `keys` at `revision`, and marks the batches
+    /// whose size records are among them. The keys must be sorted.
     pub(crate) fn on_values_lost(&mut self, revision: Revision, keys: &[Bytes]) {
         self.has_lost_values = true;
         for batch in &mut self.batches {
-            if keys.binary_search(&batch.row_key).is_ok() {
+            if keys.binary_search(&batch.size_record_key).is_ok() {
                 batch.lost_at.get_or_insert(revision);
             }
         }
@@ -176,8 +203,9 @@ impl BatchLog {
         self.counted_edits = 0;
     }
 
-    /// Counts the bytes of a revision. If it has a batch, checks that batch and adds it to the
-    /// list.
+    /// Counts the bytes that were stored at a revision. If the revision contains a batch, this also
+    /// checks the batch's size record and the choice between snapshot and delta, and adds the batch
+    /// to `batches`.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
@@ -204,7 +232,7 @@ impl BatchLog {
         let revision = event.revision;
         let record = puts().find(|entry| is_batch_key(&entry.key));
         let entry = puts().find(|entry| entry.key.starts_with(SIZE_PREFIX));
-        let (Some(record), Some(entry), Some(Ok(row))) =
+        let (Some(record), Some(entry), Some(Ok(size_record))) =
             (record, entry, entry.map(SizeRecord::from_entry))
         else {
             let first = format!("a batch was stored at revision {revision}");
@@ -216,29 +244,54 @@ impl BatchLog {
             );
         };
         counts.count(Invariant::ExactSizes);
-        let mut batch = LoggedBatch::new(cluster.now(), record, entry, &row)?;
-        // Another writer knows only the bytes of its own transaction.
+        let mut batch = LoggedBatch::new(cluster.now(), record, entry, &size_record)?;
+        // In a driver's size record, `stored_bytes` includes everything that was stored since the
+        // previous batch, such as heartbeats. If the fault `concurrent-write` stores a batch, its
+        // size record has only the bytes of that one transaction. See the test
+        // `driver_adopts_the_batch_of_another_writer`.
         let stored_bytes = if !is_of_driver {
             bytes
         } else if std::mem::take(&mut self.has_missed_writes) {
-            row.stored_bytes.max(self.unrecorded_bytes)
+            size_record.stored_bytes.max(self.unrecorded_bytes)
         } else {
             self.unrecorded_bytes
         };
         self.unrecorded_bytes = self.unrecorded_bytes.saturating_sub(stored_bytes);
-        let naive_bytes = self.naive_bytes(&write.batch).unwrap_or(row.naive_bytes);
+        let naive_bytes = self
+            .naive_bytes(&write.batch)
+            .unwrap_or(size_record.naive_bytes);
         let format = batch.whole.map_or("delta", |whole| whole.format.name());
-        compare(revision, "time", write.time.physical(), row.time.millis())?;
-        compare(revision, "leases", write.batch.len() as u64, row.leases)?;
-        compare(revision, "format", format, &row.format)?;
+        compare(
+            revision,
+            "time",
+            write.time.physical(),
+            size_record.time.millis(),
+        )?;
+        compare(
+            revision,
+            "leases",
+            write.batch.len() as u64,
+            size_record.leases,
+        )?;
+        compare(revision, "format", format, &size_record.format)?;
         compare(
             revision,
             "record_bytes",
             record.value.len() as u64,
-            row.record_bytes,
+            size_record.record_bytes,
         )?;
-        compare(revision, "stored_bytes", stored_bytes, row.stored_bytes)?;
-        compare(revision, "naive_bytes", naive_bytes, row.naive_bytes)?;
+        compare(
+            revision,
+            "stored_bytes",
+            stored_bytes,
+            size_record.stored_bytes,
+        )?;
+        compare(
+            revision,
+            "naive_bytes",
+            naive_bytes,
+            size_record.naive_bytes,
+        )?;
         let edits = self
             .batches
             .last()
@@ -248,14 +301,20 @@ impl BatchLog {
             batch.edits_since_snapshot = edits;
         }
         if is_of_driver {
-            self.check_causes(&write, &row)?;
+            self.check_causes(&write, &size_record)?;
         } else {
             self.counted_edits = 0;
         }
-        if is_of_driver && !self.has_fallback {
+        // The format and the choice between snapshot and delta are not checked once the store has
+        // refused a batch as too large. To make its batches fit, the driver is then allowed to use
+        // another format, or to store deltas although a snapshot is due. See the test
+        // `batches_that_fit_only_as_columnar_are_stored_so`.
+        if is_of_driver && !self.has_refused_large_batch {
             counts.count(Invariant::SnapshotsWhenDue);
             match batch.whole {
-                Some(whole) => self.check_whole(cluster, &write, &row, whole.format, edits)?,
+                Some(whole) => {
+                    self.check_whole(cluster, &write, &size_record, whole.format, edits)?;
+                }
                 None => self.check_delta(cluster, &write, record)?,
             }
         }
@@ -268,43 +327,48 @@ impl BatchLog {
         self.pending = None;
     }
 
-    /// The length of a batch that is encoded in the naive format. `None` if it has leases of zones,
-    /// which that format can't store, and for most batches of a large cluster.
+    /// The size of a batch in the naive format, found by encoding it. `None` if it has leases of
+    /// distribution zones, which that format can't store. Also `None` for most batches of a large
+    /// cluster, because encoding them all would be too slow.
     fn naive_bytes(&mut self, batch: &LeaseBatch) -> Option<u64> {
-        if let Some((encoded, bytes)) = &self.encoded
-            && encoded.shares_rows_with(batch)
+        if let Some((last_encoded, bytes)) = &self.last_encoded
+            && last_encoded.shares_rows_with(batch)
         {
             return Some(*bytes);
         }
-        self.edited_batches += 1;
-        if !is_exhaustive(self.edited_batches, batch.len()) {
+        self.batches_with_changes += 1;
+        if !is_exhaustive(self.batches_with_changes, batch.len()) {
             return None;
         }
         let bytes = codec::encode(Format::Naive, batch).ok()?.len() as u64;
-        self.encoded = Some((batch.clone(), bytes));
+        self.last_encoded = Some((batch.clone(), bytes));
         Some(bytes)
     }
 
-    /// Checks the causes of a size record, and its numbers of changes.
-    fn check_causes(&mut self, write: &BatchWrite, row: &SizeRecord) -> CheckResult {
+    /// Checks that a size record names the right causes for its write, such as a renewal or a
+    /// grant, and has the right numbers of changed leases.
+    fn check_causes(&mut self, write: &BatchWrite, size_record: &SizeRecord) -> CheckResult {
         let found = self.differences(write);
-        let revision = row.revision;
-        compare(revision, "changed", found.changed, row.changed)?;
-        // Whether an offer is still that of a new table depends on what its driver has seen. After
-        // lost writes, a driver can't know which groups have had a lease.
+        let revision = size_record.revision;
+        compare(revision, "changed", found.changed, size_record.changed)?;
+        // `changed_for_tables` counts the lease changes that result from creating or dropping a
+        // table. The checker knows only bounds for it, because a new driver can't tell whether an
+        // offer that it finds is a partition's first. The lower bound is the number of partitions
+        // that get their very first lease. After lost writes it is 0, because drivers then don't
+        // know which partitions have had a lease. See the scenario `lost-leases`.
         let at_least = if self.has_lost_values || self.was_truncated {
             0
         } else {
             found.first_grants
         };
-        let for_tables = row
+        let for_tables = size_record
             .changed_for_tables
-            .clamp(at_least, found.changed - found.of_holders);
+            .clamp(at_least, found.changed - found.holder_changes);
         compare(
             revision,
             "changed_for_tables",
             for_tables,
-            row.changed_for_tables,
+            size_record.changed_for_tables,
         )?;
         for (cause, applies) in [
             ("renewal", found.has_prolongation),
@@ -313,7 +377,7 @@ impl BatchLog {
             ("deny", found.has_deny),
             ("remove", found.has_remove),
         ] {
-            compare(revision, cause, applies, row.cause.contains(cause))?;
+            compare(revision, cause, applies, size_record.cause.contains(cause))?;
         }
         Ok(())
     }
@@ -346,7 +410,7 @@ impl BatchLog {
             found.has_publish |= is_published;
             found.has_deny |= is_denied;
             if old.is_some_and(|old| old.is_accepted()) {
-                found.of_holders += 1;
+                found.holder_changes += 1;
             } else if !self.known_groups.contains(&group) {
                 found.first_grants += 1;
                 self.known_groups.insert(group);
@@ -366,7 +430,9 @@ impl BatchLog {
         found
     }
 
-    /// Checks that no snapshot was due in place of a delta.
+    /// Checks that the driver was right to store a delta, which it is if no snapshot was due. Also,
+    /// if this delta and the previous one both contain nothing but a renewal, this one must
+    /// overwrite the previous one instead of adding a key.
     fn check_delta(
         &mut self,
         cluster: &Cluster,
@@ -404,23 +470,24 @@ impl BatchLog {
         check_failed(Invariant::SnapshotsWhenDue, None, reason, stored)
     }
 
-    /// Checks the format of a whole batch, and that there was a reason for it. As a delta, it would
-    /// have raised the number of edits since the last snapshot to `edits`.
+    /// Checks that a batch which was stored whole has the configured format, and that there was a
+    /// reason not to store a delta. `edits` is the number of changes to leases since the last
+    /// snapshot, including those of this batch.
     fn check_whole(
         &mut self,
         cluster: &Cluster,
         write: &BatchWrite,
-        row: &SizeRecord,
+        size_record: &SizeRecord,
         format: Format,
         edits: usize,
     ) -> CheckResult {
         let settings = &cluster.scenario().store;
         self.counted_edits = 0;
         compare(
-            row.revision,
+            size_record.revision,
             "is_snapshot",
             settings.layout == Layout::Delta,
-            row.is_snapshot,
+            size_record.is_snapshot,
         )?;
         let is_chosen = |format: Format| {
             format == settings.format || (settings.format == Format::Compact && format.is_compact())
@@ -445,18 +512,22 @@ impl BatchLog {
         } else {
             return Ok(());
         };
-        let stored = format!("revision {} has a whole batch in {format}", row.revision);
+        let stored = format!(
+            "revision {} has a whole batch in {format}",
+            size_record.revision
+        );
         check_failed(Invariant::SnapshotsWhenDue, None, reason, stored)
     }
 }
 
 impl LoggedBatch {
-    /// Takes the numbers of a size record. The caller compares them with the batch.
+    /// Copies the figures from a size record without checking them. `record` is the store's entry
+    /// with the snapshot or the delta.
     fn new(
         now: ClusterTime,
         record: &Entry,
-        row_entry: &Entry,
-        row: &SizeRecord,
+        size_entry: &Entry,
+        size_record: &SizeRecord,
     ) -> Result<Self, CheckFailure> {
         let whole = if *record.key == *BATCH_KEY {
             Some(decode_record(&record.value).map_err(|error| unreadable(record, error))?)
@@ -466,27 +537,27 @@ impl LoggedBatch {
         Ok(Self {
             revision: record.mod_revision,
             stored_at: now,
-            time: row.time,
-            leases: row.leases,
-            changed: row.changed,
-            changed_for_tables: row.changed_for_tables,
-            is_renewal: row.cause.contains("renewal"),
-            is_snapshot: row.is_snapshot,
+            time: size_record.time,
+            leases: size_record.leases,
+            changed: size_record.changed,
+            changed_for_tables: size_record.changed_for_tables,
+            is_renewal: size_record.cause.contains("renewal"),
+            is_snapshot: size_record.is_snapshot,
             whole: whole.map(|record| WholeBatch {
                 format: record.format,
                 bytes: record.payload.len() as u64,
             }),
-            record_bytes: row.record_bytes,
-            stored_bytes: row.stored_bytes,
-            naive_bytes: row.naive_bytes,
+            record_bytes: size_record.record_bytes,
+            stored_bytes: size_record.stored_bytes,
+            naive_bytes: size_record.naive_bytes,
             lost_at: None,
-            row_key: row_entry.key.clone(),
+            size_record_key: size_entry.key.clone(),
             edits_since_snapshot: 0,
         })
     }
 }
 
-/// The failure for a key or a value that has just been stored, and is not valid.
+/// The failure to report if an entry that has just been stored can't be decoded.
 fn unreadable(entry: &Entry, error: impl std::error::Error) -> CheckFailure {
     CheckFailure {
         invariant: Invariant::ExactSizes,
@@ -500,7 +571,7 @@ fn unreadable(entry: &Entry, error: impl std::error::Error) -> CheckFailure {
     }
 }
 
-/// Checks one field of a size record.
+/// Checks that the value which a size record has `recorded` in a field is the `actual` one.
 pub(super) fn compare<T: PartialEq + std::fmt::Display>(
     revision: Revision,
     field: &str,

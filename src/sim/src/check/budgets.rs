@@ -1,4 +1,9 @@
-//! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
+//! Calculates the budgets: for how long a partition may be unserved after each kind of fault.
+//!
+//! A budget is the sum of the steps that a correct cluster needs in the worst case, such as
+//! detecting a crash, waiting for the lease to expire, and granting the next one. The budgets
+//! follow from the settings and the injected delays, never from what the cluster really does, so a
+//! slow driver can't enlarge its own budget. `fault_table.rs` says which fault gets which budget.
 
 use std::time::Duration;
 
@@ -7,69 +12,81 @@ use leasehold_scenario::{Action, ROUNDING, Scenario};
 
 use crate::cluster::process::report_interval;
 
-/// Number of heartbeat intervals after which a silent connection must be replaced.
+/// A connection on which nothing arrives for this number of heartbeat intervals must time out and
+/// be replaced.
 const IDLE_HEARTBEATS: u32 = 20;
 
-/// Time without a message after which a node must count as unreachable, unless a lease interval is
-/// longer.
+/// A driver must consider a node unreachable if the node has sent no message for this time, or for
+/// a lease interval if that is longer. With very short lease intervals, this constant is shortened
+/// in proportion.
 const UNREACHABLE: Duration = Duration::from_secs(5);
 
-/// The budgets of a cluster. docs/SIMULATION.md has their default values.
+/// The longest times that a correct cluster needs for each step of its work, and for the recovery
+/// from each kind of fault. docs/SIMULATION.md has their default values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Budgets {
-    /// A round trip to the store.
+    /// The longest time from sending a request to the store until its reply arrives.
     pub request: Duration,
-    /// From the expiration of a lease that ends as planned until its successor serves.
+    /// For how long a partition may be unserved in a planned move: from the expiration of the old
+    /// lease until the next holder serves.
     pub handover: Duration,
-    /// The time to grant a lease that has to be offered: that of a new table, or one without a
-    /// prepared successor.
+    /// The time from the decision to grant a lease until its holder serves, if the lease has to be
+    /// offered first. This applies to new tables, and to moves without a prepared successor.
     pub grant: Duration,
-    /// The budget after a node has started or left as planned. A lease that was being offered may
-    /// have to be offered again.
+    /// For how long a partition may wait for a new lease after a node has started, or has left as
+    /// planned. This is the time for two grants, because the driver may have to repeat an offer
+    /// that was in progress.
     pub membership_change: Duration,
-    /// For how long a node may stop serving after a step of its wall clock.
+    /// For how long a node is allowed to serve nothing after its wall clock has jumped.
     pub clock_step: Duration,
-    /// From the end of a link's fault until a connection that it has broken is replaced, and the
-    /// standbys know that.
+    /// The time from the end of a network fault until each node has replaced the connections that
+    /// the fault has broken, and the standbys know that the active driver reaches the node again.
     pub reconnect: Duration,
-    /// From the end of a fault until the last lease has expired whose renewal it has prevented.
+    /// For how long leases can still lapse after a fault has ended. A lease that has missed its
+    /// renewal during the fault expires within this time.
     pub last_expiry: Duration,
-    /// For how long a partition may be unserved after the crash of its server: until the crash is
-    /// detected, the lease has expired on every clock, and the successor serves.
+    /// For how long a partition may be unserved after its holder has crashed. The driver must
+    /// detect the crash and wait until the lease has expired on every clock, and then the next
+    /// holder must get its lease.
     pub crash: Duration,
-    /// The wait for leases that the store may have lost.
+    /// For how long a driver waits at the start of a term before it grants new leases. The store
+    /// may have lost leases that nodes still serve, and these expire within this time.
     pub lost_leases: Duration,
-    /// The budget after a fault that stops a driver or the store or makes the store lose writes,
-    /// and after the pause of a node.
+    /// For how long a partition may be unserved after a failure of a driver or the store, after
+    /// the store has lost writes, or after the pause of a node.
     pub recovery: Duration,
-    /// The budget after a fault that only time-outs show, such as that of a link, and after faults
-    /// that overlap.
+    /// For how long a partition may be unserved after faults that overlap, or after a fault that
+    /// the cluster can only detect by a time-out, such as a cut link. This is the largest budget.
     pub slow_recovery: Duration,
-    /// From the start or the crash of a node until a driver knows of it.
+    /// The time from the start or the crash of a node until the driver must have noticed it.
     pub detection: Duration,
-    /// The time without a report after which a driver must take a node that is still connected for
+    /// If a node is still connected but sends no report for this time, the driver must consider it
     /// unreachable.
     pub silence: Duration,
-    /// By how much the times that a driver derives from reports and from replies of the store can
-    /// differ from true time.
+    /// By how much a time that a driver records, such as the start of an outage, may differ from
+    /// the real time. A driver learns of events late, because it depends on the nodes' periodic
+    /// reports and on the store's replies.
     pub observation: Duration,
     /// Whether the store and the network are fast enough to renew leases before they expire.
     pub can_renew: bool,
     /// Whether the store and the network are fast enough to renew leases in time although a
     /// takeover happens in between.
     pub can_renew_in_takeover: bool,
-    /// Whether the latency of the store and the network varies so little that heartbeats are never
-    /// missed.
+    /// Whether the latency varies so little that the standbys always see the active driver's
+    /// heartbeats in time. Otherwise a takeover can happen at any moment, without a fault. Always
+    /// true with a single driver.
     pub is_latency_steady: bool,
 }
 
-/// The time from the crash of the store's leader until the other nodes serve again. `None` unless
-/// the store runs on the nodes, and the leases can still be prolonged after its election.
+/// In the model `ignite-3`, the time from the crash of the store's leader until the surviving nodes
+/// must serve again. `None` in the other model, with a single driver, or if the leases would expire
+/// during the election of the next leader.
 pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
     let timings = &scenario.timings;
     let network = &scenario.network;
-    // A standby acts at its ticks. Then it takes the epoch, reads the leases and renews them. The
-    // messages are those of two watches.
+    // A standby notices only at its next tick that the takeover time has passed. It then needs
+    // requests to take the epoch, to read the leases and to renew them. The two message delays are
+    // for events that reach a process through its watch of the store.
     let budget = timings.takeover
         + timings.tick
         + 4 * network.max_request()
@@ -82,7 +99,7 @@ pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
 }
 
 impl Budgets {
-    /// The budgets of a scenario at its start.
+    /// The budgets for the initial settings and tables of a scenario, without injected delays.
     pub fn of(scenario: &Scenario) -> Self {
         let groups = scenario
             .objects()
@@ -92,17 +109,24 @@ impl Budgets {
         Self::new(scenario, groups, Duration::ZERO, Duration::ZERO)
     }
 
-    /// For how long a partition may be unserved while a disturbance that costs no lease repeats
-    /// with this period. A crash is followed by one wait for lost leases and by a grant. The start
-    /// of that wait and each of the two writes of the grant may be delayed by a period.
+    /// For how long a partition may be unserved while a small fault, such as a short stall of the
+    /// store, repeats once in each `period`.
+    ///
+    /// In the worst case, the holder crashes, the driver waits for the expiration of leases that
+    /// the store may have lost, and then it grants the next lease. The three extra periods are for
+    /// steps that the fault can delay: the start of the driver's wait, the write of the offer, and
+    /// the write of the accepted lease.
     pub(crate) fn under_disturbance(&self, period: Duration) -> Duration {
         self.crash + self.lost_leases + self.grant + period.times(3)
     }
 
-    /// The budgets while either the timings of `self` or the longer timings of `longer` may be in
-    /// force.
+    /// Combines the budgets for the initial timings (`self`) with the budgets for `longer` timings.
+    /// While the timings are being changed, a process can be using either, so each field gets the
+    /// more tolerant of the two values.
     pub(crate) fn or_longer(self, longer: Self) -> Self {
         Self {
+            // A handover can be slower with the shorter timings, if they leave no time to prepare
+            // the successor.
             handover: self.handover.max(longer.handover),
             crash: self.crash.max(longer.crash),
             can_renew: self.can_renew,
@@ -112,8 +136,8 @@ impl Budgets {
         }
     }
 
-    /// The budgets for a number of groups, if faults add these delays to each request of the store
-    /// and to each message.
+    /// The budgets of a cluster with `groups` partitions, in which faults add `store_delay` to each
+    /// request to the store, and `link_delay` to each message.
     pub(crate) fn new(
         scenario: &Scenario,
         groups: u64,
@@ -137,10 +161,14 @@ impl Budgets {
         let message = network.max_delay + link_delay;
         let request = 2 * message + network.store_max() + store_delay;
 
-        // A write may wait for the one before it. The messages are Done, the batch, and the error
-        // of two clock estimates.
+        // `write` is the time from the driver's decision to change a lease until the change takes
+        // effect on a node. It includes two requests to the store, because the write may have to
+        // wait for the previous write. Of the four message delays, one is for the old holder's
+        // Done, one for sending the batch to the nodes, and two for the errors in the nodes'
+        // estimates of the driver's clock.
         let write = 2 * request + 4 * message + ROUNDING;
-        // One round of offers: from the grant until the holder serves.
+        // One round lasts from the grant of a lease until its holder serves. The driver limits the
+        // number of open offers, so a large cluster needs several rounds.
         let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
         let mut rounds = groups
             .div_ceil(scenario.limits.offers_in_flight as u64)
@@ -148,24 +176,32 @@ impl Budgets {
         let preparation = 2 * tick + catch_up + write;
         let mut membership = Duration::ZERO;
         if world.nodes_watch_store {
-            // Nodes that watch the store also elect leaders, redirect offers, and have a membership
-            // service.
+            // In the model `ignite-3`, the replicas must first elect a leader, and a second round
+            // is needed if the offer has gone to another replica. A started node must also join the
+            // cluster first.
             round += failures.election;
             rounds += 1;
             membership = failures.join;
         }
         let grant = round.times(rounds);
+        // A handover is only quick if the successor can answer Prepare with Ready within half a
+        // lease interval. Otherwise the driver waits until the old lease has been expired for the
+        // maximum skew, and then offers the next lease like any new one.
         let is_prepared = rules.hands_over_leases && preparation + skew <= lease / 2;
         let handover = if is_prepared { write } else { grant + skew };
         let crash = detection + heartbeat + lease + skew + tick + handover;
 
-        // The worst restart: a request is repeated, and two drivers take over. The second one waits
-        // for lost leases, and then repeats the offers of that time.
         let lost_leases = lease + 2 * skew;
+        // `restart` is the worst case after a failure of the store or of a driver. A request to the
+        // store is lost, and repeated after half a lease interval. Then two takeovers follow each
+        // other. The last driver waits until any leases that the store may have lost have expired,
+        // and must then repeat its offers.
         let restart = lease / 2 + 2 * (takeover + request) + lost_leases + round + grant;
         let recovery = restart.max(crash) + membership;
         let timeouts =
             (lease + lease.max(scaled(UNREACHABLE, lease))).max(IDLE_HEARTBEATS * heartbeat);
+        // Ignite's driver sends an offer only once. If that message is lost, the partition has to
+        // wait until the offer expires.
         let lost_offer = if rules.repeats_offers {
             Duration::ZERO
         } else {
@@ -173,22 +209,30 @@ impl Budgets {
         };
 
         let do_clocks_change = scenario.has_any(&[Action::StepClock, Action::DriftClock]);
+        // `clocks` is the largest difference between two clocks. If faults make clocks jump or
+        // drift, it can grow to the maximum skew. See the test
+        // `clock_drift_within_the_skew_costs_no_lease`.
         let clocks = if do_clocks_change {
             skew
         } else {
             scenario.clocks.max_offset
         };
-        // A node can stop serving by this time before the expiration.
+        // A node can stop serving this long before its lease expires. Its clock can be ahead, and
+        // in the model `ignite-3` a node always stops the maximum skew before the expiration.
         let early_stop = clocks + rules.early_stop(timings);
         let left_at_renewal = lease.saturating_sub((lease / 2).next_multiple_of(tick));
         // If the driver's clock is set back, a renewal becomes due one tick later.
+        // The test `clock_steps_within_the_skew_cost_no_lease` reaches this.
         let late_tick = if do_clocks_change {
             tick
         } else {
             Duration::ZERO
         };
-        // The driver dies before a renewal, or after storing one that it has not sent. A standby
-        // acts only at its ticks.
+        // `replacement` is the time from the crash of the active driver until the nodes have a
+        // renewal from the standby that takes over. There are two bad moments for the crash: just
+        // before a renewal, and between storing a renewal and sending it to the nodes. In the
+        // second case, the stored leases look fresh, so the standby renews them only at its next
+        // tick. See the scenario `renewal-not-sent`.
         let replacement =
             takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
         let report = if world.nodes_watch_store {

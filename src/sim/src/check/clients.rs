@@ -1,13 +1,17 @@
-//! [`ClientCheck`]: take request guards at the nodes, and write with their tokens to a fenced
-//! register for each group.
+//! Checks safety as a client sees it. After each event, [`ClientCheck`] asks the nodes for guards,
+//! and writes with their fencing tokens to a simulated storage, which has one *register* for each
+//! partition.
 //!
-//! A client could keep any guard until its deadline. So a guard counts as valid until then, in true
-//! time, unless its node ends, or reports Done while no request runs.
+//! A real client could keep a guard until its deadline. So a guard counts as in use until then,
+//! unless its node stops, or reports with Done that it has stopped using the lease. Deadlines are
+//! in *true time*, the simulator's own clock. No other node may give a guard for the partition
+//! while one is in use.
 //!
-//! An event of one node changes only what that node serves. So that node is asked first, and the
-//! previous servers about the groups that it serves. All nodes are also asked regularly about a few
-//! groups, whether they hold them or not. For these groups, the guards must also agree with a
-//! node's list of its leases, and the answer of `primary` with the stored lease.
+//! Asking all nodes about all partitions after each event would be too slow. An event of one node
+//! can only change what that node serves, so the check asks that node, and then the previous
+//! servers of the partitions that it serves. It also regularly asks all nodes about a *sample* of a
+//! few partitions, whether they hold them or not. For a sample, the guards must also agree with a
+//! node's own list of its leases, and the answer of `primary` must agree with the stored lease.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -33,70 +37,87 @@ use crate::cluster::event::Event;
 use crate::cluster::serving::Guard;
 use crate::transcript::{format_clock, format_time};
 
-/// Number of groups in each sample.
+/// How many partitions each periodic check asks all nodes about.
 const GROUPS_PER_SAMPLE: usize = 3;
 
-/// Deadlines are converted between clocks, and may be late by this rounding error.
+/// The error that the checker tolerates in a guard's deadline, which is rounded when it is
+/// converted between clocks.
 const ROUNDING: Duration = Duration::from_micros(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientCheck {
+    /// What each node has received and reported, by its index.
     node_views: BTreeMap<usize, NodeView>,
-    /// All groups that have ever had a lease.
+    /// All partitions that have ever had a lease.
     groups: GroupSet,
-    /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive
-    /// the same ones.
+    /// The lease changes of the last batch whose changed partitions were added to `groups`. Many
+    /// nodes apply the same batch, and this saves adding its partitions again for each of them.
     added_changes: LeaseChanges,
+    /// The last batch whose partitions were all added to `groups`, so that it is not added again
+    /// for the next node.
     added_batch: LeaseBatch,
     scope: CheckedGroups,
-    /// The node that the current event is for, if it concerns no other.
+    /// The index of the only node that the current event concerns. `None` if all nodes must be
+    /// asked for guards.
     node: Option<usize>,
-    /// Last group of the previous sample.
+    /// At regular times, the checker asks all nodes for guards of a few partitions, and so works
+    /// through all partitions in turn. This is the last partition that it has picked.
     last_sampled: Option<GroupId>,
-    /// Number of samples so far.
+    /// How often `check_list` has been called. That function checks one node per call, and uses
+    /// this counter to take the nodes in turn.
     samples: usize,
     registers: GroupMap<Register>,
-    /// Whether the event is the periodic one, after which the cluster knows which groups are
-    /// served.
+    /// Whether the current event is the periodic `Event::SafeTime`. The cluster updates its list
+    /// of unserved partitions at that event, so only then can the guards be compared with that
+    /// list.
     is_sample: bool,
-    /// Whether cluster time may fall behind true time, because a driver is frozen, or because
-    /// drivers have only wrong clocks to go by.
-    pub may_time_lag: bool,
+    /// Whether the scenario can make cluster time fall behind the simulator's own clock, by
+    /// freezing a driver or by giving several machines a wrong clock. A lease can then still be
+    /// valid when the simulator's clock has passed its expiration, so the checks that compare the
+    /// two clocks are skipped.
+    pub cluster_time_may_lag: bool,
 }
 
-/// The simulated storage of a group. It refuses a write with a token below the highest one that it
-/// has seen.
+/// The simulated storage of a partition, which remembers the last write. Real storage would refuse
+/// a write with a lower fencing token, so such a write is a violation.
 #[derive(Clone, Copy, Debug)]
 struct Register {
-    /// The highest token, with the latest deadline and expiration of its guards.
+    /// The highest fencing token so far, with the latest deadline and the latest expiration of all
+    /// guards that had this token.
     guard: Guard,
     /// Index of the node that has given the guards with the highest token.
     node: usize,
     node_id: NodeId,
-    /// True time of the last write.
+    /// When the last write happened, on the simulator's own clock.
     written_at: ClusterTime,
-    /// End of the longest request under the highest token, or the deadline of its guard if that is
-    /// earlier. Done does not end such a request.
+    /// Until when a client is really running a request with the highest token, but at most until
+    /// the deadline of its guard. Zero if all requests have ended at once. Another node that
+    /// serves before this time is a violation, even if this node has sent Done for the lease.
     kept_until: ClusterTime,
 }
 
-/// The latest batch that a node has received.
+/// What the checker knows about a node: its latest batch, and what it has done under its leases.
 #[derive(Debug, Default)]
 struct NodeView {
     id: Option<NodeId>,
     revision: Revision,
     batch: LeaseBatch,
+    /// The node's last Done message: it has stopped using the leases that expire up to this time.
     done_until: Option<HybridTimestamp>,
-    /// How far the node's time was behind true time when it gave its last guard.
+    /// How far the node's estimate of cluster time was behind the simulator's clock when the node
+    /// gave its last guard. The total time for which drivers were frozen is subtracted, because
+    /// cluster time can rightly fall behind by that much.
     lag: Option<Duration>,
-    /// Group, token and end of each long request that the node has started.
+    /// The clients' requests to this node that keep their guard for a while, instead of ending at
+    /// once. Each has its partition, its fencing token and the time at which it ends.
     requests: Vec<(GroupId, HybridTimestamp, ClusterTime)>,
-    /// The tokens of the node's leases that had expired when a term changed. The store may have
-    /// lost a successor of such a lease.
+    /// The fencing tokens of the node's leases that had already expired when the node learned of a
+    /// new term. The node must never serve these leases again: another node can have had a later
+    /// lease, which the store has lost.
     stale_tokens: GroupMap<HybridTimestamp>,
 }
 
-/// What to check after the current event.
+/// The partitions for which to request guards after the current event.
 #[derive(Debug, Default)]
 enum CheckedGroups {
     #[default]
@@ -113,14 +134,14 @@ impl ClientCheck {
             .operations
             .iter()
             .filter(|operation| operation.action == Action::WrongClock);
-        let is_all = |target| {
+        let hits_several = |target| {
             !matches!(
                 scenario.all_process_names().select_or_all(target),
                 ProcessSelector::One(_)
             )
         };
         Self {
-            may_time_lag: wrong.any(|operation| is_all(operation.target.as_deref()))
+            cluster_time_may_lag: wrong.any(|operation| hits_several(operation.target.as_deref()))
                 || scenario.has_any(&[Action::FreezeDriver]),
             ..Self::default()
         }
@@ -134,7 +155,9 @@ impl ClientCheck {
                 self.node = Some(*index);
                 CheckedGroups::Groups(inputs.iter().flat_map(replica::Input::groups).collect())
             }
-            // A clock that steps or drifts may change which nodes serve.
+            // A clock that steps or drifts can make any lease of its node valid or invalid, so
+            // guards are requested for all partitions. See the test
+            // `clock_steps_within_the_skew_cost_no_lease`.
             Event::Operation(index) => {
                 let operation = cluster.scenario().operations.get(*index);
                 match operation.map(|operation| operation.action) {
@@ -154,13 +177,17 @@ impl ClientCheck {
         }
     }
 
-    /// Records the leases that a node must not serve again, because they have expired before its
-    /// new term.
+    /// Records which of a node's leases have already expired when it learns of a new term. The node
+    /// must never serve these again, even if a later batch renews them.
     pub(crate) fn on_term_changed(&mut self, cluster: &Cluster, index: usize) {
+        // The loop below finds expired leases by the simulator's clock. That is wrong if cluster
+        // time can be behind that clock, for example after a driver was frozen, so in such
+        // scenarios no lease is recorded as expired. See the scenario
+        // `former-driver-keeps-later-time`.
         let Some(view) = self
             .node_views
             .get_mut(&index)
-            .filter(|_| !self.may_time_lag)
+            .filter(|_| !self.cluster_time_may_lag)
         else {
             return;
         };
@@ -176,7 +203,8 @@ impl ClientCheck {
         }
     }
 
-    /// Updates the view of a node that has applied a batch.
+    /// Records the batch that a node has just applied, and chooses the partitions for which to
+    /// request guards afterwards.
     pub(crate) fn on_applied(
         &mut self,
         cluster: &Cluster,
@@ -193,7 +221,9 @@ impl ClientCheck {
         }
 
         let is_next = update.previous_revision == view.revision;
-        // If the leases had expired on the node's clock, all of them may become valid again.
+        // Usually it is enough to request guards for the partitions that the batch lists as
+        // changed. But if the node's leases can have expired, a renewal makes all of them valid
+        // again without listing any, so guards are then requested for all partitions.
         let physical = cluster.now() + cluster.first_scenario().clock_bound();
         let common = view.batch.common_expiration();
         let had_expired = common.time() <= physical && !view.batch.is_empty();
@@ -221,7 +251,8 @@ impl ClientCheck {
         };
     }
 
-    /// Sends requests for the groups that the last event concerned.
+    /// Requests guards for the partitions that the last event may have affected, and writes with
+    /// each guard that a node gives.
     pub(crate) fn send_requests(
         &mut self,
         cluster: &mut Cluster,
@@ -244,8 +275,11 @@ impl ClientCheck {
                 let Some(guard) = cluster.request(node, group) else {
                     continue;
                 };
-                // In a large cluster the register does not have the latest deadline of the previous
-                // server.
+                // If another node was the last to serve this partition, it is asked for a guard
+                // too, to find out whether both nodes serve. Its last recorded guard is not enough:
+                // in a large cluster, the checker does not request a new guard after each renewal.
+                // See the test
+                // `checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew`.
                 let previous = self
                     .registers
                     .get(&group)
@@ -283,8 +317,9 @@ impl ClientCheck {
         Ok(())
     }
 
-    /// Checks that one node lists and counts the groups for which it gives guards. Each call takes
-    /// the next node.
+    /// Checks that a node's own list of the partitions that it serves agrees with the guards that
+    /// it gives, and with the number that it reports. Each call checks the next node in turn. Large
+    /// clusters are skipped.
     fn check_list(&mut self, cluster: &mut Cluster, groups: &[GroupId]) -> CheckResult {
         self.samples += 1;
         let index = self.samples % cluster.nodes().len();
@@ -310,7 +345,7 @@ impl ClientCheck {
         check_failed(Invariant::RightToServe, differing.copied(), first, second)
     }
 
-    /// The next few groups to check although no event concerns them. Each call returns other ones.
+    /// Picks a few partitions for a spot check. Successive calls go through all partitions in turn.
     fn next_sample(&mut self) -> Vec<GroupId> {
         let groups: &mut dyn Iterator<Item = GroupId> = match self.last_sampled {
             Some(last) => &mut self
@@ -324,8 +359,9 @@ impl ClientCheck {
         sample
     }
 
-    /// Writes to a group's register with a guard of the node with this index. The client keeps the
-    /// guard until a time.
+    /// Checks a guard that the node with this index has given, and uses it for a write to the
+    /// partition's simulated storage. The client keeps the guard until `kept_until`, which is zero
+    /// for a request that ends at once.
     pub(crate) fn write(
         &mut self,
         cluster: &Cluster,
@@ -340,8 +376,8 @@ impl ClientCheck {
         ) else {
             return Ok(());
         };
-        self.check_right(cluster, (index, id), (group, guard), counts)?;
-        if self.may_time_lag {
+        self.check_right_to_serve(cluster, (index, id), (group, guard), counts)?;
+        if self.cluster_time_may_lag {
             self.check_lag(cluster, index, guard)?;
         }
         let new = Register {
@@ -372,7 +408,8 @@ impl ClientCheck {
         self.check_succession(cluster, group, old, new)
     }
 
-    /// Writes with the guards of requests that end by themselves, at their deadlines.
+    /// Checks the guards that a node has given for the operation `timed-requests`, and writes to
+    /// the simulated storage with each. The client keeps each guard in use until its deadline.
     pub(crate) fn on_timed_requests(
         &mut self,
         cluster: &Cluster,
@@ -389,8 +426,9 @@ impl ClientCheck {
         })
     }
 
-    /// Checks a write with another token or of another node than the last one: the last guard has
-    /// ended, and the token is later.
+    /// Checks a client's write to a partition whose fencing token or node differs from that of the
+    /// previous write. The guard of the previous write must have ended. The new token, which is a
+    /// timestamp, must be later than the previous token and than the time of the previous write.
     fn check_succession(
         &self,
         cluster: &Cluster,
@@ -412,20 +450,19 @@ impl ClientCheck {
         let is_running =
             cluster.nodes().get(old.node).and_then(|node| node.id()) == Some(old.node_id);
         let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
-        // A token is the start of its lease, and no clock is behind true time. So it must not be
-        // before the last write.
-        let is_early = !self.may_time_lag && guard.token.time() < old.written_at.floor_millis();
-        let (invariant, when, time) = match is_old_guard_valid {
-            true if old.node_id != new.node_id => {
-                (Invariant::OneServer, "valid until", valid_until)
-            }
-            true if guard.token > old.guard.token => {
-                (Invariant::NotFenced, "valid until", valid_until)
-            }
-            _ if guard.token <= old.guard.token || is_early => {
-                (Invariant::TokensGrow, "at", old.written_at)
-            }
-            _ => return Ok(()),
+        // A fencing token is the start of its lease, which must come after the last write under the
+        // previous lease. The token is in cluster time and `written_at` is on the simulator's
+        // clock, so the comparison is skipped if cluster time can be behind.
+        let is_early =
+            !self.cluster_time_may_lag && guard.token.time() < old.written_at.floor_millis();
+        let (invariant, when, time) = if is_old_guard_valid && old.node_id != new.node_id {
+            (Invariant::OneServer, "valid until", valid_until)
+        } else if is_old_guard_valid && guard.token > old.guard.token {
+            (Invariant::NotFenced, "valid until", valid_until)
+        } else if guard.token <= old.guard.token || is_early {
+            (Invariant::TokensGrow, "at", old.written_at)
+        } else {
+            return Ok(());
         };
         let name = |index| cluster.name_of(Process::Node(index));
         check_failed(
@@ -446,12 +483,14 @@ impl ClientCheck {
         )
     }
 
-    /// Checks that a node's time has not gone back since its last guard, by more than it can
-    /// measure and than the drivers have lost in freezes.
+    /// Checks that a node's estimate of cluster time has not jumped back since the node gave its
+    /// last guard. The checker accepts a jump by the time for which drivers were frozen, plus a
+    /// tolerance of one lease interval and twice the maximum skew.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
-        // Cluster time stands still while the active driver is frozen. A node must follow that
-        // clock, also if it has counted on meanwhile (`freeze-turns-node-time-back.toml`).
+        // Cluster time stands still while the active driver is frozen. A node whose clock has kept
+        // running must then follow the driver's clock back, so the length of all freezes is
+        // subtracted. See the scenario `freeze-turns-node-time-back`.
         let drivers = cluster.drivers().iter();
         let frozen: Duration = drivers
             .map(|driver| driver.monotonic.frozen_for(cluster.now()))
@@ -472,7 +511,9 @@ impl ClientCheck {
         }
     }
 
-    /// Checks a node's report that it is done with the leases that expire until a time.
+    /// Checks a node's Done message, in which it promises never again to use the leases that expire
+    /// up to `until`. All requests under such leases must have ended. Also, the node's time must
+    /// stay at or after `until` even if its machine's clock steps back.
     pub(crate) fn on_done(
         &mut self,
         cluster: &Cluster,
@@ -492,7 +533,9 @@ impl ClientCheck {
         counts.count(Invariant::FinalDone);
         view.requests.retain(|(.., end)| *end > cluster.now());
         let is_covered = |(group, token, _): &&(GroupId, HybridTimestamp, ClusterTime)| {
-            // The received batch also has the stale leases, which the replica does not see.
+            // A request can still run under a lease that the node has stopped serving because of a
+            // new term. `replica.batch()` leaves such leases out, so this looks in the batch as the
+            // node received it. The scenario `renewal-after-shorter-timings` reaches this.
             view.batch.get(*group).is_some_and(|row| {
                 row.start() == *token && row.expiration(view.batch.common_expiration()) <= until
             })
@@ -517,9 +560,11 @@ impl ClientCheck {
         check_failed(Invariant::FinalDone, group, first, second)
     }
 
-    /// Checks that a node has received the lease of a guard, that the lease is not stale, and that
-    /// the guard does not outlast it on the slowest clock.
-    fn check_right(
+    /// Checks that a node has the right to give this guard. It must have received the lease as its
+    /// own and as accepted, the lease must have started, and the guard's deadline must not be after
+    /// the expiration. The lease also must not have been expired when the node learned of a new
+    /// term.
+    fn check_right_to_serve(
         &self,
         cluster: &Cluster,
         (index, id): (usize, NodeId),
@@ -533,11 +578,14 @@ impl ClientCheck {
             .filter(|view| view.id == Some(id));
         let row = view.and_then(|view| Some((&view.batch, view.batch.get(group)?)));
         let deadline = guard.deadline.max(cluster.now());
+        // The deadline is on the simulator's own clock. If cluster time can be behind that clock,
+        // as after a freeze of the driver, the deadline can rightly be after the expiration. See
+        // the scenario `freeze-turns-node-time-back`.
         let is_valid = row.is_some_and(|(batch, row)| {
             let expiration = row.expiration(batch.common_expiration()).time();
             row.is_accepted()
                 && (batch.holder_id(row), row.start()) == (id, guard.token)
-                && (deadline <= expiration + ROUNDING || self.may_time_lag)
+                && (deadline <= expiration + ROUNDING || self.cluster_time_may_lag)
         });
         if !is_valid {
             let lease = row.map(|(batch, row)| batch.lease(row));
@@ -581,8 +629,9 @@ impl ClientCheck {
     }
 }
 
-/// Checks that `primary` names the holder of a stored lease exactly if that lease is valid on a
-/// clock that is ahead by the skew.
+/// Checks the function `primary`, which tells clients who holds a partition. For each of these
+/// partitions, it must name a holder if and only if the stored lease is accepted and has more than
+/// the maximum skew left, so that it is valid on every clock.
 fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) -> CheckResult {
     let Some(stored) = cluster.watched_batch() else {
         return Ok(());
@@ -616,8 +665,9 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
     Ok(())
 }
 
-/// Checks that the clock of a node that serves a group has reached the lease's start, and that
-/// requests find the node.
+/// Checks two things for a node that has given a guard. Its clock must have reached the start of
+/// the lease. And the function `route`, which tells clients where to send a partition's requests,
+/// must name this node.
 fn check_start_and_route(
     replica: &Replica,
     group: GroupId,

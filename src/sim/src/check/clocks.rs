@@ -1,4 +1,11 @@
-//! [`ClockCheck`]: compares the times that nodes and drivers use with the clocks of the drivers.
+//! Compares the times that nodes and drivers use with what the drivers' clocks really show. These
+//! checks test the first lemmas of the safety argument in docs/ARCHITECTURE.md.
+//!
+//! A node's estimate of cluster time must never be behind its driver's clock, or the node would
+//! serve for too long. A driver's timestamps can be pushed forward by the timestamps that it
+//! receives from other processes. They must still not run ahead of what the drivers' clocks show
+//! (their *physical* time), or the driver would replace leases too early. In names, *true time* is
+//! the simulator's own clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,15 +20,18 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::{format_clock, format_time};
 
-/// An estimate is converted between clocks, and may be behind by this rounding error.
+/// The error that the checker tolerates in a node's estimate of cluster time, which is rounded when
+/// it is converted between clocks.
 const ROUNDING: Duration = Duration::from_micros(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct ClockCheck {
-    /// The lowest offset from true time that the clock of each driver has had. A node can't know
-    /// of a step forwards until its next heartbeat, so such a step counts as skew.
+    /// For each driver, the lowest value that its clock minus the simulator's clock has ever had.
+    /// A node's estimate of the driver's clock is checked against this offset instead of the
+    /// current one, because a node can't know at once that the driver's clock has stepped forward.
+    /// Such a step is safe if it stays within the maximum skew.
     lowest_offsets: BTreeMap<usize, SignedDuration>,
-    /// When the store last read the leases for each driver.
+    /// For each driver, when the store last executed its request to read the leases.
     reads: BTreeMap<usize, ReadTime>,
 }
 
@@ -32,8 +42,9 @@ struct ReadTime {
 }
 
 impl ClockCheck {
-    /// Reads the clocks of the drivers. Call it before each event, because that can set a clock or
-    /// stop its driver.
+    /// Updates `lowest_offsets`, which says how far each driver's clock has ever been behind the
+    /// simulator's. Call it before each event: a slow clock falls further and further behind, so it
+    /// is furthest behind just before an event corrects it or stops its driver.
     pub(crate) fn record_offsets(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         for (index, driver) in cluster.drivers().iter().enumerate() {
@@ -45,7 +56,7 @@ impl ClockCheck {
         }
     }
 
-    /// Records that the store reads the leases for a driver.
+    /// Records the time at which the store executes a driver's request to read the leases.
     pub(crate) fn on_read(&mut self, cluster: &Cluster, index: usize) {
         let true_time = cluster.now();
         if let Some(driver_clock) = cluster.drivers()[index].cluster_time(true_time) {
@@ -57,9 +68,11 @@ impl ClockCheck {
         }
     }
 
-    /// Checks that the leases of a driver that becomes active don't last too long on its clock. The
-    /// next driver can begin its wait right after the read. `longest` has the longest timings that
-    /// may be in force.
+    /// Checks that a driver does not become active while a stored lease lasts too long. At the
+    /// moment when the driver read the leases, each must have had at most the lease interval plus
+    /// the maximum skew left on the driver's clock. The reason is that the next driver can take
+    /// over right after that read, and waits only for leases of that length. `longest` has the
+    /// longest timings that any driver can be using.
     pub(crate) fn on_active(
         &self,
         cluster: &Cluster,
@@ -78,8 +91,9 @@ impl ClockCheck {
         else {
             return Ok(());
         };
-        // If the driver has set its clock forwards since the read, the leases expire that much
-        // sooner.
+        // A driver can set its clock forward between reading the leases and becoming active, for
+        // example after a freeze. Its nodes only ever follow the corrected clock, so the time of
+        // the read is converted to that clock. See the scenario `clock-corrected-during-read`.
         let since_read = cluster.now() - read.true_time;
         let read_at = read.driver_clock.max(clock - since_read);
         if expiration.time() <= read_at + longest.lease_interval + longest.max_skew + MILLISECOND {
@@ -100,7 +114,8 @@ impl ClockCheck {
         )
     }
 
-    /// Checks the estimates of all running nodes.
+    /// Checks that no running node's estimate of cluster time is behind the clock of the driver
+    /// that it follows.
     pub(crate) fn check_estimates(
         &mut self,
         cluster: &Cluster,
@@ -131,8 +146,11 @@ impl ClockCheck {
     }
 }
 
-/// Checks a write that arrives at the store against the physical clocks at the time of its sending.
-/// `longest` has the longest timings that may be in force.
+/// Checks a batch against the highest time that any driver's clock had shown when the batch was
+/// sent. The batch's timestamp must not be later than that time. The batch is allowed to replace an
+/// accepted lease only if that time has reached the lease's expiration plus the maximum skew, or if
+/// the holder has sent Done for the lease. `longest` has the longest timings that any driver can be
+/// using.
 pub(crate) fn check_physical_time(
     cluster: &Cluster,
     call: &StoreCall,
@@ -140,11 +158,13 @@ pub(crate) fn check_physical_time(
     longest: &Timings,
     counts: &CheckCounts,
 ) -> CheckResult {
-    // A writer that is no driver uses true time.
+    // `latest` becomes the highest time that any driver's clock has shown. It starts with the
+    // simulator's own clock, because the fault `concurrent-write` stamps its batches with that
+    // clock, and drivers continue from the last stored timestamp.
     let mut latest = call.sent_at;
     let mut sender_clock = None;
     for (index, driver) in cluster.drivers().iter().enumerate() {
-        let is_sender = index == call.driver && driver.generation == call.generation;
+        let is_sender = index == call.driver && driver.incarnation == call.incarnation;
         let attempt = driver
             .last_write
             .filter(|attempt| is_sender && attempt.id == call.id);
@@ -163,15 +183,17 @@ pub(crate) fn check_physical_time(
         )
     };
     counts.count(Invariant::PhysicalTime);
-    // The counter of a timestamp can overflow into the next millisecond.
+    // One millisecond more is allowed, because the logical counter of a hybrid timestamp can
+    // overflow into the next millisecond.
     if write.time.time() > latest + MILLISECOND {
         return fail(
             None,
             format!("wrote a batch of {}", format_time(write.time)),
         );
     }
-    // The nodes follow the sender's clock, and the next driver waits only for leases of normal
-    // length.
+    // The batch's timestamp must also be at most the maximum skew ahead of the clock of the driver
+    // that sends it. Nodes judge their leases by that clock, so with a later timestamp they would
+    // still be serving when the next driver has ended its wait for these leases.
     if let Some(clock) = sender_clock
         && cluster.scenario().rules().waits_for_lost_leases
         && write.time.time() > clock + longest.max_skew + MILLISECOND

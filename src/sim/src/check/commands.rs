@@ -1,7 +1,14 @@
-//! [`CommandCheck`]: each stored cluster record follows from the previous one by one command, or
-//! restores a later one.
+//! Checks that the commands of operators, such as creating a table or draining a node, are applied
+//! exactly once and stay in effect (the invariant `commands-kept`).
 //!
-//! The check keeps its own tree of versions, from the order in which the store has had them.
+//! Each command makes a new version of the *cluster record*, the stored value that lists the
+//! tables, members and settings. Each stored version must follow from the previous one by exactly
+//! one command. The exception is a store that has lost versions: a driver can then write its latest
+//! version again, which can be several commands ahead.
+//!
+//! After a restore, a new command can continue from an old version, so the versions form a tree.
+//! The check builds this tree from the order in which the store has had the versions, and works out
+//! for itself what each of them must contain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,50 +33,62 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed,
 use crate::cluster::Cluster;
 use crate::cluster::event::Event;
 
-/// Time in which a driver must have read the record, in addition to the budget of a recovery.
-const POLL: Duration = Duration::from_secs(10);
+/// How long the checker gives a driver to read a new version of the cluster record, in addition to
+/// the budget for recovering from a fault.
+const RECORD_READ_TIME: Duration = Duration::from_secs(10);
 
-/// Number of the latest versions in which a command is looked for.
+/// To find out whether a command has been stored, the checker looks only at this many of the latest
+/// versions of the cluster record. The limit keeps long runs fast.
 const SEARCHED_VERSIONS: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct CommandCheck {
+    /// The commands that have reached a driver, except those that have certainly failed.
     commands: BTreeMap<CommandId, RecordChange>,
-    /// Each version of the cluster record that was ever stored, with the version that it replaced.
-    versions: BTreeMap<RecordVersion, (Option<RecordVersion>, Effects)>,
+    /// Maps each version of the cluster record that was ever stored to its predecessor, and to the
+    /// tables, node states and settings that the version must contain.
+    versions: BTreeMap<RecordVersion, (Option<RecordVersion>, ExpectedContents)>,
+    /// The version of the cluster record that is in the store. `None` if the cluster record is
+    /// missing or damaged.
     stored: Option<RecordVersion>,
-    /// The record that each driver followed at the last check.
-    known: BTreeMap<usize, KnownRecord>,
-    /// The generation of the stored record.
+    /// For each driver, the cluster record that it was using at the last check.
+    known: BTreeMap<usize, DriverRecord>,
+    /// The cluster's generation according to the stored cluster record.
     generation: u64,
-    /// The last table id of the stored record.
+    /// The last table id that was given out, according to the stored cluster record.
     last_table: i32,
-    /// The nodes that were replaced or forgotten in the last stored record that listed them. A
-    /// single write can forget a replaced node and drop its entry.
+    /// The nodes that the cluster record is allowed to stop listing. These are the nodes that it
+    /// last listed as `Forgotten` (down for long, and without leases) or as `Replaced` (down, with
+    /// their replicas moved away). A replaced node is included because one write can both forget
+    /// it and stop listing it.
     absent: BTreeSet<NodeName>,
-    /// Whether the store is executing a swap of the record.
+    /// Whether the request that the store is executing writes the cluster record.
     is_swap: bool,
-    /// When all drivers last had the stored version, or a command arrived.
+    /// The time from which the checker measures how long a driver has had an outdated cluster
+    /// record. It is reset whenever all working drivers have the stored version, and whenever a
+    /// command arrives.
     agreed_at: ClusterTime,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct KnownRecord {
-    /// The generation of the driver's process.
-    generation: u64,
+struct DriverRecord {
+    /// Grows with each start of the driver's process.
+    incarnation: u64,
     version: RecordVersion,
     last_table: i32,
 }
 
-/// What the commands so far have done.
+/// What a version of the cluster record must contain, according to the commands that have led to
+/// it.
 #[derive(Clone, Debug, Default)]
-struct Effects {
+struct ExpectedContents {
     tables: Tables,
+    /// For each node, the last command that has changed its state: drain, resume, add or remove.
     nodes: BTreeMap<NodeName, NodeCommand>,
     settings: serde_json::Map<String, serde_json::Value>,
 }
 
-impl Effects {
+impl ExpectedContents {
     fn apply(&mut self, change: &RecordChange) {
         let mut objects: Objects = self.tables.iter().collect();
         match change {
@@ -120,9 +139,9 @@ impl CommandCheck {
                 version,
                 (
                     None,
-                    Effects {
+                    ExpectedContents {
                         tables,
-                        ..Effects::default()
+                        ..ExpectedContents::default()
                     },
                 ),
             )]
@@ -133,11 +152,14 @@ impl CommandCheck {
         }
     }
 
-    /// A version and those before it, newest first.
+    /// Lists this version of the cluster record, its predecessor, and so on back to the first
+    /// version.
     fn ancestry(&self, version: Option<RecordVersion>) -> impl Iterator<Item = RecordVersion> {
         std::iter::successors(version, |version| self.versions.get(version)?.0)
     }
 
+    /// Whether the cluster record `version` results from the version `other` by one or more
+    /// commands.
     fn is_after(&self, version: RecordVersion, other: RecordVersion) -> bool {
         self.ancestry(Some(version))
             .skip(1)
@@ -164,8 +186,9 @@ impl CommandCheck {
         }
     }
 
-    /// Checks that no driver goes back to an earlier version, and that without faults all get the
-    /// stored one.
+    /// Checks that no running driver goes back to an earlier version of the cluster record, and
+    /// that its highest used table id never decreases. Without faults, each driver must also learn
+    /// of the stored version within `RECORD_READ_TIME` plus the budget for a recovery.
     fn check_drivers(&mut self, cluster: &Cluster, fault_model: &FaultModel) -> CheckResult {
         let mut differing = None;
         for (index, driver) in cluster.drivers().iter().enumerate() {
@@ -178,13 +201,13 @@ impl CommandCheck {
             };
             let version = record.version();
             let last_table = record.tables.last_id;
-            let known = KnownRecord {
-                generation: driver.generation,
+            let known = DriverRecord {
+                incarnation: driver.incarnation,
                 version,
                 last_table,
             };
             if let Some(known) = self.known.insert(index, known)
-                && known.generation == driver.generation
+                && known.incarnation == driver.incarnation
             {
                 let name = Process::Driver(index);
                 if self.is_after(known.version, version) {
@@ -214,7 +237,8 @@ impl CommandCheck {
             return Ok(());
         };
         if fault_model.quiet_since().is_some_and(|since| {
-            cluster.now() - self.agreed_at.max(since) > POLL + fault_model.budgets.recovery
+            cluster.now() - self.agreed_at.max(since)
+                > RECORD_READ_TIME + fault_model.budgets.recovery
         }) {
             failed(
                 format!("{driver} works, and has version {number} of the record"),
@@ -229,6 +253,8 @@ impl CommandCheck {
         self.is_swap = matches!(call.request, StoreRequest::SwapRecord(_));
     }
 
+    /// If the store has just committed a cluster record, checks that it follows from the previous
+    /// one and from the commands.
     pub(crate) fn on_reply(
         &mut self,
         store: &dyn Metastorage,
@@ -243,7 +269,12 @@ impl CommandCheck {
             return failed("a record was stored", "it can't be read");
         };
         let version = record.version();
-        if std::mem::replace(&mut self.generation, record.identity.generation) < self.generation {
+        let previous_generation = self.generation;
+        self.generation = record.identity.generation;
+        // A new generation starts from a backup or from a newly created cluster, so its cluster
+        // record need not follow from the last stored one. See the scenario
+        // `generation-without-leases`.
+        if previous_generation < self.generation {
             self.stored = None;
             self.last_table = 0;
         }
@@ -253,7 +284,7 @@ impl CommandCheck {
             previous.map_or(0, |version| version.number)
         );
         if !self.versions.contains_key(&version) {
-            let (Some((_, effects)), Some(change)) = (
+            let (Some((_, expected)), Some(change)) = (
                 previous.and_then(|previous| self.versions.get(&previous)),
                 self.commands.get(&version.command),
             ) else {
@@ -269,13 +300,17 @@ impl CommandCheck {
             {
                 return failed(format!("`{change}` was stored"), "it was applied again");
             }
-            let mut effects = effects.clone();
-            effects.tables.last_id = self.last_table;
-            effects.apply(change);
-            self.versions.insert(version, (previous, effects));
+            let mut expected = expected.clone();
+            expected.tables.last_id = self.last_table;
+            expected.apply(change);
+            self.versions.insert(version, (previous, expected));
         } else if previous
             .is_some_and(|previous| previous != version && !self.is_after(version, previous))
         {
+            // This version of the cluster record was stored before. A driver is allowed to store it
+            // again, for example after the store has lost it, but only if it includes all commands
+            // of the version that it overwrites. See the test
+            // `running_driver_stores_a_lost_record_again`.
             return failed(replaced, "a record without this command has replaced it");
         }
         self.follow_forgotten_nodes(&record);
@@ -284,7 +319,7 @@ impl CommandCheck {
             && self
                 .versions
                 .get(&version)
-                .is_some_and(|(_, effects)| effects.are_in(&record))
+                .is_some_and(|(_, expected)| expected.are_in(&record))
         {
             Ok(())
         } else {
@@ -295,13 +330,17 @@ impl CommandCheck {
         }
     }
 
-    /// At its limit the record drops the entries of forgotten nodes, and with them what commands
-    /// have set.
+    /// Stops expecting a state for the nodes that the cluster record has rightly stopped listing. A
+    /// node is *forgotten* after it has been down for long, and the cluster record drops the
+    /// entries of such nodes when there are too many. A drained node that is dropped in this way
+    /// must not count as a lost drain command.
     fn follow_forgotten_nodes(&mut self, record: &ClusterRecord) {
         if self.absent.len() >= record.limits.forgotten_nodes
-            && let Some((_, effects)) = self.versions.get_mut(&record.version())
+            && let Some((_, expected)) = self.versions.get_mut(&record.version())
         {
-            effects.nodes.retain(|name, _| {
+            // There are so many forgotten nodes that the cluster record can have dropped their
+            // entries. The scenario `copy-of-command-follows-restored-record-1` reaches this.
+            expected.nodes.retain(|name, _| {
                 record.members.get(name).is_some() || !self.absent.contains(name)
             });
         }
@@ -314,6 +353,8 @@ impl CommandCheck {
         }
     }
 
+    /// Continues from the cluster record that is left in the store after a crash or a loss of
+    /// writes.
     pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) -> CheckResult {
         let record = read(store)?;
         self.stored = record.as_ref().map(ClusterRecord::version);
@@ -324,13 +365,18 @@ impl CommandCheck {
         Ok(())
     }
 
-    /// Checks that a failed command was not stored, unless its error tells the user that it may
-    /// have been.
+    /// Checks that a command which was answered with an error has not changed the stored cluster
+    /// record. The error `OutcomeUnknown` is exempt, because it tells the user that the command was
+    /// possibly applied.
     pub(crate) fn on_failed(&mut self, id: CommandId, error: &AdminError) -> CheckResult {
+        // The driver could not find out whether its write of the cluster record has succeeded, so
+        // either outcome is correct. See the test
+        // `command_that_has_timed_out_on_a_full_store_is_not_applied_later`.
         if matches!(error, AdminError::OutcomeUnknown(_)) {
             return Ok(());
         }
-        // From now on, a new version with this command is a violation too.
+        // A failed command must not take effect later either. Once it is removed from `commands`,
+        // `on_reply` reports a violation if a driver stores a cluster record that results from it.
         let Some(change) = self.commands.remove(&id) else {
             return Ok(());
         };
@@ -347,13 +393,18 @@ impl CommandCheck {
         Ok(())
     }
 
+    /// Checks that a command which was reported as successful has been stored. If it has created
+    /// tables, the reported ids must be the stored ones.
     pub(crate) fn on_acknowledged(&self, id: CommandId, result: &AdminResult) -> CheckResult {
         let mut versions = self
             .versions
             .iter()
             .rev()
             .filter(|(version, _)| version.command == id);
-        let is_stored = versions.any(|(_, (_, effects))| !matches!(result, AdminResult::Created(ids) if *ids.end() != effects.tables.last_id));
+        let is_stored = versions.any(|(_, (_, expected))| match result {
+            AdminResult::Created(ids) => *ids.end() == expected.tables.last_id,
+            _ => true,
+        });
         match self.commands.get(&id) {
             Some(change) if !is_stored => failed(
                 format!("`{change}` was acknowledged"),

@@ -1,8 +1,9 @@
-//! The table of the availability check: for each kind of [`FaultEvent`], its budget, and whether it
-//! may interrupt a partition.
+//! Says what the availability check tolerates after each kind of fault.
 //!
-//! `budgets.rs` has the formula of each budget. docs/SIMULATION.md shows this table with the
-//! default values.
+//! `FaultModel` turns the start and the end of each injected fault into a [`FaultEvent`]. The table
+//! in this file gives that event a budget, and says whether it may interrupt partitions that are
+//! being served. `budgets.rs` has the formula of each budget, and docs/SIMULATION.md shows the
+//! table with the default values.
 
 use std::time::Duration;
 
@@ -14,17 +15,21 @@ use crate::check::budgets::Budgets;
 pub(crate) enum FaultEvent {
     /// A node crashes, or its pause starts.
     NodeCrashedOrPaused,
-    /// The pause of a node ends, or a fault that has made it unreliable or blocked ends or changes.
+    /// A node continues after a pause. This event also occurs when the faults of a node change that
+    /// was running but impaired, for example by a lossy link to the store in the model `ignite-3`.
     NodeResumed,
-    /// Any other change of a node: it starts, stops as planned, or its service fails or recovers.
-    /// If the node watches the store, also the start of a fault of that link, which may interrupt
-    /// for as long as it lasts.
+    /// A node starts or stops as planned, or the service that runs on it fails or recovers.
+    ///
+    /// In the model `ignite-3`, this event also occurs when a node's link to the store gets a
+    /// fault. The event itself permits no interruptions, but `FaultModel::allow_lasting_faults`
+    /// does for as long as that fault lasts.
     OtherNodeChange,
-    /// An [`OtherNodeChange`](Self::OtherNodeChange) while no node has worked. A driver without
-    /// nodes has not become active.
+    /// A node starts or recovers while no other node is working. This needs a larger budget than
+    /// [`OtherNodeChange`](Self::OtherNodeChange), because a driver can't become active until it
+    /// reaches a node.
     FirstNodeStarted,
-    /// The error of a node's wall clock changes. The step itself may interrupt for
-    /// [`Budgets::clock_step`].
+    /// A node's wall clock becomes wrong, or is corrected. The event itself only lets new leases be
+    /// late, but `FaultModel` also allows the node to stop serving for [`Budgets::clock_step`].
     NodeClockChanged,
     /// A fault of the link between a node and the active driver starts or ends, or a node continues
     /// after a pause in which one of its links had a fault.
@@ -33,57 +38,67 @@ pub(crate) enum FaultEvent {
     StandbyLinkChanged,
     /// The active driver fails or recovers.
     ActiveDriverHealthChanged,
-    /// The active driver dies while a standby works, the store is fast, and no other fault is in
-    /// effect.
+    /// The active driver fails, and a standby can take over before any lease expires. This requires
+    /// a working standby, a fast store, and no other fault.
     ActiveDriverReplaceable,
-    /// The writes of the active driver are blocked or its read is corrupted, or a fault makes a
-    /// takeover necessary.
+    /// The active driver runs, but can't store batches or reads corrupted data. This event also
+    /// occurs when a driver takes over although it has a fault itself, or because nodes were cut
+    /// off.
     ActiveDriverImpaired,
-    /// A standby fails or recovers, or the watch of any driver does.
+    /// A standby fails or recovers, or a fault starts or ends on the watch through which any driver
+    /// receives the store's changes.
     StandbyOrWatchChanged,
-    /// The wall clock of one of several drivers is set forwards. It can't tell that from a freeze.
+    /// The wall clock of a driver is set forwards, in a cluster with several drivers. To that
+    /// driver, the jump looks as if its machine had been frozen for a while. Another driver could
+    /// have taken over and granted leases in that time, so the driver is allowed to wait before it
+    /// grants new ones.
     DriverClockJumped,
-    /// The writes of a standby are blocked, or its read is corrupted.
+    /// A standby runs, but could not store batches, or reads corrupted data.
     StandbyImpaired,
     /// The store is down or too slow for renewals, or no driver works.
     StoreOrDriversDown,
-    /// The latency of the store changes, also because it goes down, or a release without handovers
-    /// starts or ends.
+    /// The latency of the store changes, or the store has just gone down. This event also occurs
+    /// when handovers become slower or faster, because the first process with a protocol version
+    /// that can't prepare a successor appears, or the last one is upgraded.
     LatencyChanged,
-    /// The store loses leases: by a restore, or because their keys are deleted or damaged.
+    /// The store loses leases, because a backup is restored, or because their keys are deleted or
+    /// damaged.
     WritesLost,
-    /// A value is deleted or damaged that a running driver stores again: the cluster record, its
-    /// heartbeat or its waits.
+    /// A fault deletes or damages a value that a running driver can store again: the cluster
+    /// record, the driver's heartbeat, or the copy of the timings in `lease/waits`.
     BookkeepingLost,
-    /// A write has to be repeated, also after a loss of the epoch, and the store is so fast that
-    /// the leases outlast that.
+    /// The driver has to repeat a write, for example because the reply was lost or the epoch was
+    /// deleted. The store is fast enough for the renewal to be in time anyway.
     WriteRepeated,
-    /// A write has to be repeated on a slower store.
+    /// The driver has to repeat a write, and the store is so slow that leases may lapse meanwhile.
     WriteRepeatedSlowly,
 }
 
-/// What a fault may do to a partition. While a takeover is in progress, any fault may interrupt:
-/// see `Allowances::open`.
+/// The harm that the checker allows a fault to do to a partition. There is one exception: if
+/// renewals can already be late when the fault comes, as during a takeover, `Allowances::open`
+/// allows interruptions whatever the effect is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
-    /// It may interrupt a partition that is served. The fault of a node may interrupt only the
-    /// partitions that it serves.
+    /// The fault is allowed to interrupt partitions that are being served. For a fault of a node,
+    /// this applies only to the partitions that this node serves.
     Interrupts,
-    /// It may only delay a partition that is waiting for a lease anyway.
+    /// The fault must not interrupt a served partition. It is only allowed to prolong the wait of a
+    /// partition that has no holder anyway.
     Delays,
 }
 
-/// What the check tolerates after a [`FaultEvent`].
+/// The outages that the availability check accepts after a [`FaultEvent`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Tolerance {
-    /// The time after which each partition must be served again. If faults overlap, it is
-    /// [`Budgets::slow_recovery`] instead.
+    /// Each partition must be served again within this time after the event. If faults overlap,
+    /// [`Budgets::slow_recovery`] applies instead.
     pub budget: Duration,
     pub effect: Effect,
 }
 
 impl FaultEvent {
-    /// The row of the table for this event.
+    /// Looks up the budget of this event, and whether it may interrupt partitions. A test compares
+    /// the result with the table in docs/SIMULATION.md.
     pub(crate) fn tolerance(self, budgets: &Budgets) -> Tolerance {
         use Effect::{Delays, Interrupts};
 

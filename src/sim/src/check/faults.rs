@@ -1,4 +1,8 @@
-//! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
+//! Finds out which processes and links work at one moment.
+//!
+//! [`Faults`] goes only by the faults that the scenario has injected, and not by what drivers and
+//! nodes believe or do. Otherwise a bug that makes a driver halt would justify its own outage.
+//! `FaultModel` compares successive values of `Faults` to see which faults have started or ended.
 
 use std::time::Duration;
 
@@ -10,32 +14,36 @@ use leasehold_scenario::Process;
 use crate::cluster::Cluster;
 use crate::cluster::network::FaultKind;
 
-/// The state of a process or a link, from best to worst.
+/// How well a process or a link works. The variants are ordered from best to worst, so `max` gives
+/// the worse of two.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum Health {
     #[default]
     Working,
     /// The process or link loses or delays some messages, so it can fail again at any moment.
     Unreliable,
-    /// The process or link can't do its work, but other processes still get messages from it.
+    /// The process or link can't do its work, but other processes can still get some messages from
+    /// it. Examples are a driver whose batches don't reach the store, and a very slow link.
     Blocked,
-    /// Other processes get no messages from it.
+    /// No messages come from the process, or get through the link.
     Down,
 }
 
 use Health::{Blocked, Down, Unreliable, Working};
 
-/// The faults that are in effect.
+/// The injected faults that affect the store, each driver and each node at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Faults {
     pub is_store_down: bool,
-    /// What faults add to each request of the store.
+    /// The delay that faults add to each request to the store.
     pub store_delay: Duration,
     /// The longest delay that faults add to a link that still works.
     pub link_delay: Duration,
-    /// Whether a process has a release without handovers.
+    /// Whether some process is limited to a version of the exchange protocol that has no
+    /// handovers.
     pub has_old_release: bool,
-    /// The sum of the errors that faults add to the clocks of the drivers' machines.
+    /// The sum of the errors that faults add to the wall clocks of the drivers' machines. If the
+    /// sum grows, one of these clocks has been set forwards.
     pub driver_clock_errors: SignedDuration,
     pub drivers: Vec<DriverFaults>,
     pub nodes: Vec<NodeFaults>,
@@ -43,20 +51,22 @@ pub(crate) struct Faults {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DriverFaults {
-    /// The worse of the health of the process and that of its link to the store.
+    /// The health of the driver's process or of its link to the store, whichever is worse.
     pub health: Health,
-    /// Whether the driver's watch is cut or late. The driver then misses new tables, and the
-    /// reports of other drivers.
+    /// Whether the driver's watch of the store is cut or delayed. The driver then misses new
+    /// tables, and the reports of other drivers.
     pub is_watch_late: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NodeFaults {
-    /// The health of the process, or that of its link to the store if it needs one.
+    /// The health of the node's process. In the model `ignite-3`, nodes watch the store, so their
+    /// link to the store counts too.
     pub health: Health,
-    /// The node's links that don't work, each with the index of its driver.
+    /// The faulty links between the node and drivers, each with the index of its driver.
     pub links: Vec<(usize, Health)>,
-    /// How often the node has crashed or was paused.
+    /// How often the node has crashed or was paused. The count reveals a crash even if the node is
+    /// already running again.
     pub stops: u64,
     pub is_paused: bool,
     pub is_service_down: bool,
@@ -64,8 +74,8 @@ pub(crate) struct NodeFaults {
     pub is_leaving: bool,
     /// The error that a fault adds to the node's wall clock.
     pub clock_error: SignedDuration,
-    /// Whether the node's clock is ahead by more than the skew, or has an injected error that not
-    /// all nodes have.
+    /// Whether the node's clock is off by more than the maximum skew, or has an injected error
+    /// that the other nodes don't share.
     pub has_wrong_clock: bool,
 }
 
@@ -85,24 +95,29 @@ impl NodeFaults {
 }
 
 impl Faults {
-    /// The faults that are in effect in a cluster now. `longest` has the longest timings that may
-    /// be in force.
+    /// Collects the faults that affect a cluster now. The timings can change during a run, so
+    /// `longest` has the longest ones that any process may still be using.
     pub(crate) fn of(cluster: &Cluster, longest: &Timings) -> Self {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
         let drivers = cluster.drivers();
         let network = cluster.network();
         let store = cluster.store_process();
+        // A link still counts as working if faults delay a round trip by at most this time.
         let max_delay = scenario.timings.tick.min(scenario.failures.detection) / 8;
-        // The delay from which a link counts as blocked. A driver with a shorter delay still sends
-        // some leases before they expire.
+        // A link with a longer delay than this counts as `Blocked`, and not merely as `Unreliable`.
+        // The limit is higher for a driver's link to the store. With a delay of up to a lease
+        // interval, a driver still gets some renewals to the nodes in time, so partitions are
+        // served and interrupted again and again. See the scenario
+        // `slow-driver-and-isolated-standby`.
         let blocking_delay = |from| match from {
             Process::Driver(_) => longest.lease_interval,
             _ => (longest.lease_interval / 2).floor_millis() + longest.tick,
         };
         let mut link_delay = Duration::ZERO;
-        // The health of a link. `is_stream` is true for a connection, which keeps the order of its
-        // messages.
+        // Judges the link between two processes by the faults in both directions. `is_stream` is
+        // true for a connection, which keeps its messages in order but can be broken by a corrupted
+        // packet.
         let mut link = |from, to, is_stream: bool| {
             let (mut health, mut delay, mut jitter) = (Working, Duration::ZERO, Duration::ZERO);
             for kind in network
@@ -118,6 +133,8 @@ impl Faults {
                         };
                     }
                     FaultKind::Lose(_) => health = Unreliable,
+                    // A corrupted packet breaks the connection, and the node has to reconnect. See
+                    // the test `corrupted_packets_are_detected_and_the_node_reconnects`.
                     FaultKind::Corrupt(_) if is_stream => health = Unreliable,
                     FaultKind::Slow(extra) => delay += extra,
                     FaultKind::Reorder(extra) if !is_stream => jitter += extra,
@@ -141,6 +158,9 @@ impl Faults {
             |ahead: SignedDuration| ahead.unsigned_abs() > scenario.timings.max_skew;
         let errors = cluster.nodes().iter().map(|node| node.clock.error(now));
         let first_error = errors.clone().next().unwrap_or_default();
+        // If the wall clocks of all nodes have the same error, they still agree with each other, so
+        // the cluster must keep working. Only a clock with another error counts as wrong. See the
+        // scenario `wrong-clocks-at-restart`.
         let usual_error = if errors.len() > 1 && errors.clone().all(|error| error == first_error) {
             first_error
         } else {
@@ -156,6 +176,10 @@ impl Faults {
         for (index, driver) in drivers.iter().enumerate() {
             let has_wrong_clock = driver.clock_error != SignedDuration::ZERO
                 && driver.clock.error(now) != usual_error;
+            // A driver that has halted by itself (`has_failed`) does not count as down, because no
+            // injected fault explains that, and so it must not get a budget. A driver that has read
+            // its time from a wrong wall clock counts as down although it runs, because the checker
+            // does not demand that such a driver becomes active.
             let health = if (driver.running.is_none() && !driver.has_failed)
                 || driver.mailbox.is_paused()
                 || has_wrong_clock
@@ -164,6 +188,10 @@ impl Faults {
             } else if now < driver.blocked_until {
                 Blocked
             } else if is_beyond_skew(driver.clock.ahead(now)) {
+                // The driver's clock is off by more than the maximum skew, which the cluster is not
+                // designed for. The test
+                // `checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew` reaches
+                // this.
                 Unreliable
             } else {
                 Working
@@ -179,12 +207,20 @@ impl Faults {
             let process = Process::Node(node.index);
             let is_ahead = is_beyond_skew(node.clock.ahead(now));
             let is_leaving = node.leaving_since.is_some() || !cluster.is_member(node.index);
+            // A node that has halted by itself (`has_failed`) or has stopped as planned does not
+            // count as down, so that it gets no budget for a crash. If the drivers send a running
+            // node its leases (`uses_push`), only its links to them matter, which are judged below.
+            // The remaining branches are for nodes of the model `ignite-3`, which read their leases
+            // from the store.
             let health =
                 if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused() {
                     Down
                 } else if node.uses_push() {
                     Working
                 } else if now < node.silent_until {
+                    // With the fault `leave-node`, the node runs, but Ignite's membership service
+                    // gets no heartbeats from it. See the test
+                    // `node_that_leaves_the_topology_loses_its_leases_only_when_they_expire`.
                     Blocked
                 } else if is_ahead || is_watch_late(process) {
                     Unreliable
@@ -219,13 +255,14 @@ impl Faults {
         self.drivers.get(index).copied().unwrap_or_default()
     }
 
-    /// Whether any driver works.
+    /// Whether at least one driver runs without a fault, and has a working link to the store.
     pub(crate) fn has_driver(&self) -> bool {
         self.drivers.iter().any(|driver| driver.health == Working)
     }
 
-    /// Whether a **partial** fault lasts: one that does not simply keep a process down, such as a
-    /// lossy link or blocked writes.
+    /// Whether some process has a *partial* fault, which disturbs the process without simply
+    /// stopping it. Examples are a lossy link and blocked writes. The cluster can detect such
+    /// faults only by time-outs, so they get the largest budget.
     pub(crate) fn has_partial_faults(&self) -> bool {
         let is_partial = |health| matches!(health, Unreliable | Blocked);
         self.drivers
@@ -237,11 +274,12 @@ impl Faults {
                 .any(|node| is_partial(node.health) || !node.links.is_empty())
     }
 
-    /// Whether a working driver reaches one of these replicas, and no driver that does not may be
-    /// active instead.
+    /// Whether the cluster can be expected to serve a partition whose replicas are on the nodes
+    /// with these indexes.
     ///
-    /// Only one driver is active. If the drivers reach different nodes, some groups can be left
-    /// without a server.
+    /// It is not enough that some working driver reaches a replica, because only one driver is
+    /// active, and a standby only takes over if it reaches more nodes in total. So each other
+    /// driver that could be active must also reach a replica, or must reach fewer nodes.
     pub(crate) fn can_serve(&self, replicas: &[usize]) -> bool {
         let reaches = |driver| {
             replicas
@@ -254,12 +292,15 @@ impl Faults {
                 .iter()
                 .filter(|node| node.health != Down && !node.is_leaving)
         };
-        let reached = |driver| {
+        // `min_reached` and `max_reached` are the bounds of the number of nodes that a driver
+        // considers reachable. It certainly counts the working nodes with a working link to it, and
+        // possibly any other node from which some messages still arrive.
+        let min_reached = |driver| {
             nodes()
                 .filter(|node| node.health.max(node.link(driver)) == Working)
                 .count()
         };
-        let heard = |driver| nodes().filter(|node| node.link(driver) != Down).count();
+        let max_reached = |driver| nodes().filter(|node| node.link(driver) != Down).count();
         let mut drivers =
             (0..self.drivers.len()).filter(|index| self.driver(*index).health < Blocked);
         let others = drivers.clone();
@@ -268,7 +309,7 @@ impl Faults {
                 && reaches(driver)
                 && others
                     .clone()
-                    .all(|other| reaches(other) || heard(other) < reached(driver))
+                    .all(|other| reaches(other) || max_reached(other) < min_reached(driver))
         })
     }
 }

@@ -1,5 +1,10 @@
-//! [`HistoryCheck`]: the store keeps its history for the retention time and not much longer, and
-//! `verify` judges it rightly.
+//! Checks that the store keeps old batches and size records for their retention time and not much
+//! longer, and that the command `verify` finds damage if and only if there is some.
+//!
+//! The active driver runs a *cleanup* at regular intervals. A cleanup compacts the revisions of old
+//! batches, *packs* old size records into one value without loss, and *merges* still older packs
+//! into buckets that keep only sums. Doing any of this too early is always a violation. Doing it
+//! too late is one only if no fault has hindered the driver.
 
 use std::time::Duration;
 
@@ -15,34 +20,38 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::format_clock;
 
-/// Checks the invariants `history-retained` and `store-verified`. All times are true time.
+/// Checks the invariants `history-retained` and `store-verified`. All times are on the simulator's
+/// own clock.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryCheck {
-    /// The highest revision so far.
+    /// The highest revision that the store has ever had, including lost ones.
     highest_revision: Revision,
-    /// Up to this revision, a driver's request may be about a revision that the store has lost and
-    /// used again.
+    /// The value of `highest_revision` at the store's last crash or restore. A revision up to this
+    /// one may have been lost and then used again for a newer write.
     reused_until: Revision,
-    /// When a pack of size records was last written.
+    /// When a driver last packed old size records into one value.
     packed_at: ClusterTime,
-    /// When a bucket of merged size records was last written.
+    /// When a driver last merged old size records into a bucket of sums.
     merged_at: ClusterTime,
     /// The revisions at which faults have deleted or damaged values.
-    losses: Vec<Loss>,
-    /// Whether cluster time may fall behind true time, so that history expires later.
-    may_time_lag: bool,
+    losses: Vec<ValueLoss>,
+    /// Whether the scenario has faults that can make cluster time fall behind the simulator's
+    /// clock. Drivers then take old batches and size records for younger than they are, so the
+    /// checker does not demand that these are deleted on time.
+    cluster_time_may_lag: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Loss {
+struct ValueLoss {
     revision: Revision,
+    /// `true` if the fault has damaged a value, and `false` if it has deleted keys.
     is_damage: bool,
 }
 
 impl HistoryCheck {
-    pub(crate) fn new(may_time_lag: bool) -> Self {
+    pub(crate) fn new(cluster_time_may_lag: bool) -> Self {
         Self {
-            may_time_lag,
+            cluster_time_may_lag,
             ..Self::default()
         }
     }
@@ -58,7 +67,8 @@ impl HistoryCheck {
         }
     }
 
-    /// Records that a fault has deleted or damaged these keys at a revision.
+    /// Records that a fault has deleted or damaged `keys` at `revision`. If any of the keys is
+    /// still in the store, the fault counts as damage, and otherwise as a deletion.
     pub(crate) fn on_values_lost(
         &mut self,
         store: &dyn Metastorage,
@@ -69,7 +79,7 @@ impl HistoryCheck {
         for key in keys {
             is_damage |= store.get(key, None)?.is_some();
         }
-        self.losses.push(Loss {
+        self.losses.push(ValueLoss {
             revision,
             is_damage,
         });
@@ -82,8 +92,8 @@ impl HistoryCheck {
         self.losses.retain(|loss| loss.revision <= kept);
     }
 
-    /// Checks that a driver's compaction up to a revision deletes no batch that was replaced within
-    /// the retention time.
+    /// Checks a driver's request for a history compaction up to `revision`. The compaction must not
+    /// delete a batch that was the latest one at any moment within the retention time.
     pub(crate) fn on_compact(
         &self,
         cluster: &Cluster,
@@ -93,6 +103,9 @@ impl HistoryCheck {
         counts: &CheckCounts,
     ) -> CheckResult {
         let oldest_kept = batches.iter().rfind(|batch| batch.revision <= revision + 1);
+        // The driver may have chosen this revision before a restore. If the store has used the
+        // revision again since, it belongs to a newer batch than the driver meant, so the request
+        // is not judged. The scenario `restore-during-wait` reaches this.
         let Some(batch) = oldest_kept.filter(|_| revision > self.reused_until) else {
             return Ok(());
         };
@@ -103,7 +116,9 @@ impl HistoryCheck {
         retention_failed(batch, "the history before it is compacted already")
     }
 
-    /// Checks that expired history is compacted, if the active driver has had the time for that.
+    /// Checks that the revisions older than the retention time have been compacted. This is
+    /// demanded only if the active driver has been free of faults for long enough to run its
+    /// periodic compaction.
     pub(crate) fn check_compacted(
         &self,
         cluster: &Cluster,
@@ -113,7 +128,7 @@ impl HistoryCheck {
     ) -> CheckResult {
         let Some(since) = fault_model
             .driver_undisturbed_since()
-            .filter(|_| !self.may_time_lag)
+            .filter(|_| !self.cluster_time_may_lag)
         else {
             return Ok(());
         };
@@ -125,22 +140,28 @@ impl HistoryCheck {
             return Ok(());
         };
         let is_compacted = store.compacted_revision()? + 1 >= batch.revision;
-        // A driver finds the revision in a size record. If that one is damaged, it waits for the
-        // next cleanup.
-        if is_compacted
-            || batch.time + retain < since + clock_error(cluster, fault_model)
-            || later
+        // No compaction is demanded if the batch's retention time ended while a fault still
+        // hindered the driver, because the driver has possibly not run its periodic compaction
+        // since. The scenario `recovered-driver-kept` reaches this.
+        let has_expired_during_fault =
+            || batch.time + retain < since + clock_error(cluster, fault_model);
+        // A driver finds out from the size records up to which revision it should compact. So no
+        // compaction is demanded if a fault has deleted or damaged the size record of this batch or
+        // of a later one.
+        let is_size_record_lost = || {
+            later
                 .iter()
                 .chain([batch])
                 .any(|batch| batch.lost_at.is_some())
-        {
+        };
+        if is_compacted || has_expired_during_fault() || is_size_record_lost() {
             return Ok(());
         }
         retention_failed(batch, "the history before it is still not compacted")
     }
 
-    /// Runs the queries of `sizes` and `verify`, and checks which size records are packed and
-    /// merged.
+    /// Runs the queries of the commands `sizes` and `verify`, and checks their answers. Also checks
+    /// that old size records are merged into sums neither too early nor too late.
     pub(crate) fn audit(
         &self,
         cluster: &Cluster,
@@ -155,7 +176,7 @@ impl HistoryCheck {
             .collect();
         intact.sort_by_key(|batch| batch.time);
         let damage = self.damage_of_sizes(batches);
-        let (merged, single) = intact.split_at(size_queries::check(store, &intact, &damage)?);
+        let (merged, unmerged) = intact.split_at(size_queries::check(store, &intact, &damage)?);
         let settings = &cluster.scenario().store;
         let retain_sizes = settings.retain_sizes.max(settings.retain).floor_micros();
         if let Some(batch) = merged.last()
@@ -163,16 +184,17 @@ impl HistoryCheck {
         {
             return retention_failed(batch, "its size record is merged already");
         }
-        self.check_merged(cluster, store, single, fault_model)?;
+        self.check_merged(cluster, store, unmerged, fault_model)?;
         counts.count(Invariant::StoreVerified);
-        self.check_verify(cluster, store, single.len() as u64)
+        self.check_verify(cluster, store, unmerged.len() as u64)
     }
 
-    fn damage_of_sizes(&self, batches: &[LoggedBatch]) -> size_queries::Damage {
-        // A deletion removes a damaged size record without a trace.
+    fn damage_of_sizes(&self, batches: &[LoggedBatch]) -> size_queries::SizeRecordDamage {
+        // A later deletion of keys may have removed a damaged size record without a trace. So
+        // `sizes` only has to report damage from after the last deletion.
         let deletions = self.losses.iter().filter(|loss| !loss.is_damage);
         let last_deletion = deletions.map(|loss| loss.revision).max();
-        size_queries::Damage {
+        size_queries::SizeRecordDamage {
             is_possible: self.losses.iter().any(|loss| loss.is_damage),
             certain: batches
                 .iter()
@@ -182,26 +204,30 @@ impl HistoryCheck {
         }
     }
 
-    /// Checks that each cleanup packs and merges some size records, as long as any are due.
-    /// `single` are not merged.
+    /// Checks that the driver's periodic cleanup makes progress: while old size records are due to
+    /// be packed into one value or merged into sums, a recent cleanup must have packed or merged
+    /// some. `unmerged` are the batches whose size records are not merged yet, oldest first.
     fn check_merged(
         &self,
         cluster: &Cluster,
         store: &dyn Metastorage,
-        single: &[&LoggedBatch],
+        unmerged: &[&LoggedBatch],
         fault_model: &FaultModel,
     ) -> CheckResult {
         let scenario = cluster.scenario();
-        // One cleanup packs a row, and the next one merges it.
+        // The driver is given the time for two of its periodic cleanups. The first packs old size
+        // records into one value, and only the second can merge that pack into sums.
         let start = cluster.now() - 2 * cleanup_time(cluster, fault_model);
-        if self.may_time_lag
+        if self.cluster_time_may_lag
             || fault_model
                 .driver_undisturbed_since()
                 .is_none_or(|since| since > start)
         {
             return Ok(());
         }
-        // A pack is due with its last row, and a driver that is behind puts many periods into one.
+        // The driver replaces a pack by sums only when even the newest size record in it is old
+        // enough, and a pack can hold up to `packed_rows` size records. So the checker demands such
+        // a merge only when that many size records are old enough.
         let period = scenario.limits.pack_period;
         let pack_after = scenario
             .store
@@ -210,7 +236,7 @@ impl HistoryCheck {
         let merge_after = pack_after.max(scenario.store.retain_sizes);
         let is_due =
             |batch: &LoggedBatch, after: Duration| batch.stored_at + period + after < start;
-        if let Some(batch) = single.get(scenario.limits.packed_rows - 1)
+        if let Some(batch) = unmerged.get(scenario.limits.packed_rows - 1)
             && is_due(batch, merge_after)
             && self.merged_at < start
         {
@@ -221,13 +247,17 @@ impl HistoryCheck {
             ..Range::prefix(SIZE_PREFIX)
         })?;
         let oldest = keys.first().and_then(|key| {
-            single
+            unmerged
                 .iter()
                 .find(|batch| batch.revision == key.mod_revision)
         });
-        // The newest rows keep their keys until a later batch is stored.
+        // The driver never packs the newest size record, because its next write succeeds only if
+        // that key is unchanged. So the checker demands that the oldest size record is packed only
+        // if a much later batch has been stored.
         let recent = start - scenario.store.retain / 2..start;
-        let has_later_batch = single.iter().any(|batch| recent.contains(&batch.stored_at));
+        let has_later_batch = unmerged
+            .iter()
+            .any(|batch| recent.contains(&batch.stored_at));
         match oldest {
             Some(batch)
                 if is_due(batch, pack_after) && has_later_batch && self.packed_at < start =>
@@ -238,6 +268,9 @@ impl HistoryCheck {
         }
     }
 
+    /// Runs the command `verify` on the store. The command must report damage if a fault has
+    /// damaged a value at a revision that is not compacted yet. If no fault has deleted or damaged
+    /// anything, it must report nothing, and must have read exactly `size_records` size records.
     fn check_verify(
         &self,
         cluster: &Cluster,
@@ -259,7 +292,9 @@ impl HistoryCheck {
                 &format!("a value was damaged at revision {}", loss.revision),
                 "`verify` finds nothing".to_owned(),
             ),
-            // Whether a deletion leaves a trace depends on the key and on the writes after it.
+            // A fault has deleted or damaged keys, so `verify` is allowed to report damage. It does
+            // not have to report a deletion, because whether it can notice one depends on the key
+            // and on the later writes. See the scenario `lost-leases`.
             _ if !self.losses.is_empty() => Ok(()),
             (Some(finding), _) => fail(
                 "no value was damaged or deleted",
@@ -274,17 +309,19 @@ impl HistoryCheck {
     }
 }
 
-/// By how much a driver's clock can be ahead of true time.
+/// By how much a driver's clock can be ahead of the simulator's own clock.
 fn clock_error(cluster: &Cluster, fault_model: &FaultModel) -> Duration {
     cluster.first_scenario().clock_bound() + fault_model.timings.max_skew
 }
 
-/// The age of a batch on the clock that is furthest ahead.
+/// The greatest age that a driver can compute for this batch, if its clock is as far ahead as
+/// possible.
 fn max_age(cluster: &Cluster, batch: &LoggedBatch, fault_model: &FaultModel) -> Duration {
     cluster.now() + clock_error(cluster, fault_model) - batch.time
 }
 
-/// The time within which a driver without faults completes its next cleanup.
+/// The time within which a driver without faults completes its next periodic cleanup of old batches
+/// and size records.
 fn cleanup_time(cluster: &Cluster, fault_model: &FaultModel) -> Duration {
     cluster.scenario().limits.cleanup_interval
         + fault_model.timings.tick

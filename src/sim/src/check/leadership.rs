@@ -1,4 +1,11 @@
-//! [`LeadershipCheck`]: checks the takeovers and heartbeats that the store commits.
+//! Checks which driver is allowed to write, by following the takeovers, heartbeats and batches that
+//! the store commits.
+//!
+//! Only the driver that has taken over last may store heartbeats and batches, and the times in them
+//! must be plausible. A standby normally takes over only after the active driver has been silent
+//! for the takeover time. In an *early takeover*, a driver takes the epoch without such a silence,
+//! for example because the epoch key was deleted. It must then wait for the takeover time before it
+//! becomes active.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +21,13 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::{format_clock, format_time};
 
-/// A request that only the active driver may make, or that makes a driver active.
+/// A request to the store that makes a driver active, or that only the active driver is allowed to
+/// send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DriverRequest {
-    /// A takeover. It has the revision of the last heartbeat if it replaces a driver because that
-    /// driver is silent.
+    /// A request to take over. If the standby takes over because the active driver is silent, the
+    /// value is the revision of the last heartbeat that the standby has seen. It is `None` for any
+    /// other reason, such as a missing epoch key.
     Takeover(Option<Revision>),
     Heartbeat(HybridTimestamp),
     Batch(HybridTimestamp),
@@ -41,38 +50,49 @@ impl DriverRequest {
 
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipCheck {
-    /// The revision and the driver of each takeover that the store has.
+    /// The revision and the driver's index of each takeover that the store has not lost, oldest
+    /// first.
     takeovers: Vec<(Revision, usize)>,
-    /// True time of the last heartbeat or batch, even if the store has lost it.
+    /// When the store last committed a heartbeat or a batch, even if it has lost that write since.
     heartbeat_at: Option<ClusterTime>,
-    /// The last takeover, if it did not depend on the silence of the previous driver.
+    /// The last takeover, if it was made without waiting for the previous driver to fall silent,
+    /// and its driver has not become active yet.
     early_takeover: Option<EarlyTakeover>,
-    /// True time of the last request.
+    /// When the store last committed a takeover, a heartbeat or a batch. A standby must wait for
+    /// the takeover time after this. Reset to `None` when the store loses writes, because a
+    /// standby can't be expected to have seen a lost write.
     written_at: Option<ClusterTime>,
-    /// The latest time in a heartbeat of this epoch.
+    /// The latest timestamp in a heartbeat of the current epoch. A heartbeat promises that all
+    /// batches before its timestamp are stored.
     heartbeat: Option<HybridTimestamp>,
-    /// The latest time of a batch of each driver. After a restore, a copy of a lost batch can be
-    /// stored again.
-    batches: BTreeMap<usize, HybridTimestamp>,
-    /// The highest revision so far.
+    /// For each driver, the latest timestamp of a batch that it has stored since its last
+    /// takeover. A batch with no later timestamp is a delayed copy of an old request, which a
+    /// restored store has accepted again.
+    latest_batch_times: BTreeMap<usize, HybridTimestamp>,
+    /// The highest revision of any takeover, heartbeat or batch so far, including lost ones.
     highest_revision: Revision,
-    /// The highest revision that a restored store may use again.
+    /// The value of `highest_revision` when the store last lost writes. A revision up to this one
+    /// may have been used for two different writes. `None` if no writes were lost.
     highest_reused_revision: Option<Revision>,
 }
 
-/// A takeover from a driver that may still have been writing.
+/// A takeover for which the new driver did not wait until the active one had fallen silent, for
+/// example because the epoch key was deleted. The new driver must wait for the takeover time before
+/// it becomes active.
 #[derive(Clone, Copy, Debug)]
 struct EarlyTakeover {
     driver: usize,
     epoch: Revision,
-    /// True time of the last heartbeat or batch before it.
+    /// When the store committed the last heartbeat or batch before this takeover.
     heartbeat_at: ClusterTime,
 }
 
-/// Checks that the takeover time has passed since the true time of a heartbeat.
+/// Checks that the takeover time has passed since `heartbeat_at`, the time at which the previous
+/// driver's last write was stored.
 fn check_silence(cluster: &Cluster, driver: usize, heartbeat_at: ClusterTime) -> CheckResult {
     let scenario = cluster.first_scenario();
-    // Drivers measure time in whole milliseconds, on clocks that can be fast.
+    // The checker accepts a takeover that is slightly early, because a driver measures time in
+    // whole milliseconds, and its clock can run fast.
     let error = MILLISECOND + scenario.takeover().times(scenario.clocks.drift_ppm) / 1_000_000;
     if cluster.now() + error >= heartbeat_at + scenario.takeover() {
         return Ok(());
@@ -86,7 +106,8 @@ fn check_silence(cluster: &Cluster, driver: usize, heartbeat_at: ClusterTime) ->
 }
 
 impl LeadershipCheck {
-    /// Checks a driver that has read the leases and becomes active.
+    /// Checks a driver that becomes active. If it took the epoch without waiting for the previous
+    /// driver to fall silent, it must have waited for the takeover time by now.
     pub(crate) fn on_active(
         &mut self,
         cluster: &Cluster,
@@ -95,6 +116,10 @@ impl LeadershipCheck {
     ) -> CheckResult {
         let is_own = |early: &mut EarlyTakeover| early.driver == driver && early.epoch == epoch;
         match self.early_takeover.take_if(is_own) {
+            // This driver has taken the epoch without waiting for the previous driver to fall
+            // silent, for example because the epoch key was deleted. So it must have waited since.
+            // A cluster with a single driver is exempt, because no other driver can have been
+            // active. See the scenario `deleted-epoch-taken-late-1`.
             Some(early) if cluster.drivers().len() > 1 => {
                 check_silence(cluster, driver, early.heartbeat_at)
             }
@@ -102,7 +127,7 @@ impl LeadershipCheck {
         }
     }
 
-    /// Records that the store has lost keys, or the revisions after `kept`.
+    /// Records that the store has lost writes: either all revisions after `kept`, or some keys.
     pub(crate) fn on_writes_lost(&mut self, kept: Revision) {
         self.takeovers.retain(|(revision, _)| *revision <= kept);
         self.written_at = None;
@@ -114,6 +139,7 @@ impl LeadershipCheck {
         self.highest_revision = self.highest_revision.max(revision);
     }
 
+    /// Checks a takeover, a heartbeat or a batch that the store has just committed at `revision`.
     pub(crate) fn on_committed(
         &mut self,
         cluster: &Cluster,
@@ -133,7 +159,7 @@ impl LeadershipCheck {
             (DriverRequest::Takeover(heartbeat), _) => {
                 self.takeovers.push((revision, driver));
                 self.heartbeat = None;
-                self.batches.remove(&driver);
+                self.latest_batch_times.remove(&driver);
                 self.early_takeover =
                     self.heartbeat_at
                         .filter(|_| heartbeat.is_none())
@@ -142,7 +168,11 @@ impl LeadershipCheck {
                             epoch: revision,
                             heartbeat_at,
                         });
-                // A standby can mistake a new heartbeat for a lost one that had its revision.
+                // Checks that the standby has waited for the takeover time, with two exceptions.
+                // First, the last heartbeat that it saw can have a revision which a restored store
+                // has used again. The standby then can't tell a new heartbeat from that one, and
+                // rightly believes that the active driver is silent. Second, a takeover that names
+                // no heartbeat is checked later, in `on_active`.
                 let Some(last) = last.filter(|_| heartbeat > self.highest_reused_revision) else {
                     return Ok(());
                 };
@@ -171,9 +201,13 @@ impl LeadershipCheck {
                         format!("{name} stored a batch of {}", format_time(time)),
                     );
                 }
-                let is_new = Some(&time) > self.batches.get(&driver);
+                // A heartbeat promises that all batches before its timestamp are stored, so a new
+                // batch must not have an earlier timestamp. A delayed copy of an old request is
+                // exempt: a restored store can accept it again, but it only brings back a batch
+                // that was stored before. See the scenario `old-batch-after-heartbeat`.
+                let is_new = Some(&time) > self.latest_batch_times.get(&driver);
                 if is_new {
-                    self.batches.insert(driver, time);
+                    self.latest_batch_times.insert(driver, time);
                 }
                 if let Some(heartbeat) = self
                     .heartbeat

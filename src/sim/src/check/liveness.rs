@@ -1,10 +1,12 @@
-//! [`LivenessCheck`]: a disturbance that repeats for ever, but costs no lease, must not block other
-//! work.
+//! Checks that the cluster makes progress while a small fault keeps repeating.
 //!
-//! `FaultModel` gives each fault a new budget, so it demands nothing while a fault keeps returning.
-//! This check ignores the repetitions. As long as the leases are renewed in time, a failover, a
-//! drain and a new table must finish within one budget. The idea is that of the liveness mode of
-//! TigerBeetle's simulator.
+//! Suppose that the store stalls for a moment every two seconds. No lease lapses, but a failover
+//! might never finish. The availability check would not notice, because `FaultModel` gives each
+//! stall a new budget. This file calls such a repeating fault a *disturbance*, and ignores its
+//! repetitions. As long as the leases are renewed in time, a failover, a drain and a new table must
+//! finish within one budget.
+//!
+//! The idea comes from the liveness mode of TigerBeetle's simulator.
 
 use std::time::Duration;
 
@@ -21,25 +23,30 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::transcript::format_clock;
 
-/// All times are true time.
+/// Checks that outages and drains end while a small fault, such as a short stall of the store,
+/// keeps repeating. All times are on the simulator's exact clock.
 #[derive(Debug, Default)]
 pub(crate) struct LivenessCheck {
-    /// The longest period of the disturbances that repeat. `None` if there are none.
+    /// The time between two repetitions of the fault, or the longest such time if several faults
+    /// repeat. `None` if no fault repeats, which turns the check off.
     period: Option<Duration>,
-    /// Since when the leases have been renewed in time, and nothing but the disturbance has
-    /// happened.
-    steady_since: ClusterTime,
-    /// Whether a disturbance hits drivers or their links, so that any number of takeovers may be
-    /// needed.
+    /// Outages and drains must end within one budget after this time. It is the last time at which
+    /// a lease lapsed, or anything other than the repeating faults happened.
+    budget_start: ClusterTime,
+    /// Whether a repeating fault hits a driver or its link to the store. A correct cluster can
+    /// then need any number of takeovers, so each takeover moves `budget_start`.
     are_drivers_disturbed: bool,
-    /// Whether a driver has become active since the last event that can explain that.
-    has_takeover: bool,
-    /// The faults of the nodes at the last check.
+    /// Whether `budget_start` was last moved by a takeover. If so, a further takeover does not
+    /// move it again, unless `are_drivers_disturbed` is set.
+    has_had_takeover: bool,
+    /// The faults of the nodes at the last check. When they change, `budget_start` moves to the
+    /// present time.
     nodes: Vec<NodeFaults>,
 }
 
-/// Whether an operation keeps disturbing the work of the drivers with the store, without ending a
-/// driver or losing a write.
+/// Whether an operation of the scenario repeats, and each time briefly keeps a driver from using
+/// the store. A repeated crash of a driver or a repeated restore does not count, because such a
+/// fault is too large to demand progress.
 fn is_repeated_disturbance(operation: &Operation) -> bool {
     let is_store = |end: &Option<String>| end.as_deref() == Some("store");
     let disturbs_store = match operation.action {
@@ -66,12 +73,14 @@ impl LivenessCheck {
                     operation.action,
                     Action::PauseDriver | Action::Clog | Action::Cut | Action::Partition
                 );
-                // Ignite's driver repeats no offer, so it promises no such budget.
+                // Ignite's driver does not repeat a lost offer, so it can't be expected to make
+                // progress within the budget. The check stays off in the model `ignite-3`.
                 if cluster.scenario().rules().repeats_offers {
                     self.period = self.period.max(operation.every);
                 }
             }
-            // Requests of clients change nothing in the cluster.
+            // Any other operation gives the cluster new work, so the budget starts again when that
+            // operation ends. Only the requests of clients change nothing in the cluster.
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
@@ -81,17 +90,21 @@ impl LivenessCheck {
                 } else {
                     Duration::ZERO
                 };
-                self.restart_at(now + length);
+                self.restart_budget_at(now + length);
             }
-            // A driver that becomes active must wait for lost leases. But a disturbance of the
-            // store itself is no reason to replace the driver again and again.
+            // A driver that becomes active must first wait until any leases that the store may have
+            // lost have expired, so the budget starts again. But if only the store has faults,
+            // another driver would do no better, and repeated takeovers would be a bug. So in that
+            // case only the first takeover restarts the budget.
             ClusterEvent::Driver(_, DriverEvent::Active { .. })
-                if self.are_drivers_disturbed || !self.has_takeover =>
+                if self.are_drivers_disturbed || !self.has_had_takeover =>
             {
-                self.restart_at(now);
-                self.has_takeover = true;
+                self.restart_budget_at(now);
+                self.has_had_takeover = true;
             }
-            ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved => self.restart_at(now),
+            ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved => {
+                self.restart_budget_at(now);
+            }
             ClusterEvent::ServingStarted(starts) if self.period.is_some() => {
                 for start in starts.iter() {
                     self.on_outage(GroupOutage::ended_by(start, now));
@@ -102,21 +115,23 @@ impl LivenessCheck {
         }
     }
 
-    fn restart_at(&mut self, time: ClusterTime) {
-        if time > self.steady_since {
-            self.steady_since = time;
-            self.has_takeover = false;
+    fn restart_budget_at(&mut self, time: ClusterTime) {
+        if time > self.budget_start {
+            self.budget_start = time;
+            self.has_had_takeover = false;
         }
     }
 
-    /// An interruption shows that a node or a renewal has failed.
+    /// Restarts the budget if a partition has lost its server unexpectedly. A node or a renewal has
+    /// then failed, and progress is only demanded while the leases are renewed in time.
     fn on_outage(&mut self, outage: GroupOutage) {
         if outage.is_interruption() {
-            self.restart_at(outage.since);
+            self.restart_budget_at(outage.since);
         }
     }
 
-    /// Checks the outages and the drains. Call it at the periodic event.
+    /// Checks that no outage and no drain has exceeded its budget, if a fault is repeating. Call it
+    /// at each periodic `Event::SafeTime`.
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
@@ -128,18 +143,21 @@ impl LivenessCheck {
         };
         let now = cluster.now();
         let is_any_served = (cluster.unserved_count() as u64) < cluster.group_count();
+        // Progress is only demanded while the repeating fault is small and is the only fault. So
+        // the budget starts again if no partition is served, which suggests that the fault prevents
+        // all renewals, or if a node or one of its links has a fault too.
         if !is_any_served
             || fault_model.are_reports_disturbed()
             || self.nodes != fault_model.faults.nodes
         {
             self.nodes.clone_from(&fault_model.faults.nodes);
-            self.restart_at(now);
+            self.restart_budget_at(now);
         }
         for outage in GroupOutage::lasting(cluster) {
             self.on_outage(outage);
         }
         let budget = fault_model.budgets.under_disturbance(period);
-        if now <= self.steady_since + budget {
+        if now <= self.budget_start + budget {
             return Ok(());
         }
 
@@ -151,11 +169,12 @@ impl LivenessCheck {
             }
         }
 
-        // Another wave of moves may have begun just before the drain.
+        // A drain may take one budget for each of its waves. One more budget is added, because a
+        // wave of other moves can have begun just before the drain, and must end first.
         let waves = 1 + cluster
             .group_count()
             .div_ceil(cluster.scenario().limits.wave_moves as u64);
-        if now <= self.steady_since + budget.times(waves) {
+        if now <= self.budget_start + budget.times(waves) {
             return Ok(());
         }
         for name in cluster.member_states().draining() {
@@ -176,13 +195,14 @@ impl LivenessCheck {
     fn fail(&self, invariant: Invariant, group: GroupId, what: String) -> CheckResult {
         let steady = format!(
             "despite a repeated disturbance, the leases have been renewed in time since {}",
-            format_clock(self.steady_since)
+            format_clock(self.budget_start)
         );
         check_failed(invariant, Some(group), steady, what)
     }
 }
 
-/// Whether a working node that is not draining has a replica of a group.
+/// Whether some node could take the lease of a partition: it has a replica, has no fault, and is
+/// not draining.
 fn has_successor(cluster: &Cluster, fault_model: &FaultModel, group: GroupId) -> bool {
     replicas_of(cluster, group)
         .into_iter()

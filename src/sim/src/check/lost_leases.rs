@@ -1,8 +1,15 @@
-//! [`WaitCheck`]: no node gets a new lease while the store may have lost a valid one.
+//! Checks that no node gets a new lease while the store may have lost a lease that is still valid
+//! (lemmas 4 to 6 in docs/ARCHITECTURE.md).
 //!
-//! A wait that is too short gives two servers only in rare races. So this check judges each wait,
-//! also if nothing was lost. It goes by the times at which the store has really executed a driver's
-//! writes, and by the leases that the nodes really take.
+//! A driver must wait before it publishes new leases after a takeover, in a new generation, and
+//! after an *acknowledgement gap*: a time in which the store acknowledged none of its writes.
+//! During such a gap, another driver may have been active, and a restore may have erased all traces
+//! of that. After a *long* gap, the other driver may have published leases of its own. After a
+//! *short* gap, it can only have renewed existing ones, so only their successors must wait.
+//!
+//! A wait that is too short gives a partition two servers only in rare races. So this check judges
+//! each wait, even if nothing was lost. It does not ask the driver, but goes by when the store has
+//! really executed the driver's writes, and by the leases that the nodes really take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,43 +32,53 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::format_clock;
 
-/// Drivers store the progress of the wait for an earlier generation in steps of at most this
-/// length.
-const STORED_STEP: Duration = Duration::from_secs(2);
+/// In a new generation, the driver waits for the leases of the previous generation to expire, and
+/// regularly stores how much of that wait is left. The checker accepts a stored value that is out
+/// of date by this much.
+const MAX_UNSTORED_PROGRESS: Duration = Duration::from_secs(2);
 
-/// All times are true time, unless their type or their comment names another clock.
+/// Checks the invariants `lost-leases-awaited` and `epoch-confirmed`. All times are on the
+/// simulator's own clock, unless their type or their comment names another clock.
 #[derive(Debug, Default)]
-pub(crate) struct WaitCheck {
-    /// By the index of each running driver that has stored something.
+pub(crate) struct LostLeaseCheck {
+    /// For each running driver by index: when its writes were stored and acknowledged, and how
+    /// long it must wait before it publishes new leases.
     drivers: BTreeMap<usize, DriverWrites>,
     pub has_had_active_driver: bool,
-    /// Until this time, leases of an earlier generation may be valid.
+    /// Until this time, nodes can still hold valid leases of an earlier generation, so no driver
+    /// is allowed to publish new ones.
     earlier_generation_until: ClusterTime,
-    /// The leases that were stored too early, each with the reason. That can happen to a pending
-    /// write, so it is a violation only if the holder does not treat the lease as stale.
+    /// The leases that a driver has published too early, while it should still have waited for
+    /// leases that the store can have lost. Each has the text that explains why the driver had to
+    /// wait. Publishing alone is no violation, because a write that was already on its way can be
+    /// stored late. The violation is reported when the holder takes such a lease instead of
+    /// refusing to serve it.
     early_leases: BTreeMap<LeaseId, String>,
     /// When a batch with a newly accepted lease was last stored.
     published_at: ClusterTime,
-    /// The last Done of each node.
+    /// Each node's last Done message: it has stopped using the leases that expire up to this time.
     done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The stored takeovers, heartbeats and batches of one driver process.
 #[derive(Debug, Default)]
 struct DriverWrites {
-    /// When the store has last executed such a write.
+    /// When the store last committed a takeover, a heartbeat or a batch of this driver.
     stored_at: Moment,
-    /// When the driver has last got the acknowledgement of such a write.
+    /// When the driver last received the acknowledgement of a takeover, a heartbeat or a batch.
     acknowledged_at: Moment,
+    /// The writes that are stored, but whose acknowledgement has not reached the driver.
     unacknowledged: BTreeSet<RequestId>,
-    /// The request of the newest stored batch.
+    /// The id of the request that has stored the driver's newest batch.
     last_batch: RequestId,
-    /// Until this time, any process may hold leases that the driver does not know.
+    /// Until this time, nodes can hold valid leases that this driver does not know, so the driver
+    /// must not publish new ones.
     unknown_until: ClusterTime,
     short_gaps: Vec<ShortGap>,
 }
 
-/// A true time, and what a driver's monotonic clock showed then.
+/// One moment, as the simulator's own clock (`time`) and a driver's monotonic clock (`local`) show
+/// it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Moment {
     time: ClusterTime,
@@ -77,22 +94,30 @@ impl Moment {
     }
 }
 
-/// A time between two stored writes of a driver, in which another driver may have prolonged leases.
+/// A short acknowledgement gap: a time in which the store acknowledged no write of a driver. It was
+/// long enough for another driver to take over and renew leases, but too short for that other
+/// driver to publish new ones. If the store was restored meanwhile, nodes can have renewals of
+/// which the store has no trace.
 #[derive(Debug)]
 struct ShortGap {
     ended_at: ClusterTime,
-    /// The other driver can have prolonged the leases that expire after this cluster time.
+    /// During the acknowledgement gap, another driver can only have renewed the leases that expire
+    /// after this cluster time. All other leases had expired before that driver could take over.
     lost_from: ClusterTime,
-    /// The other driver's batches can have cluster times up to this one.
+    /// The latest cluster time that a lost batch of another driver can have.
     lost_until: ClusterTime,
-    /// The leases during the gap, which the next stored batch continues.
+    /// The leases as the driver that had the acknowledgement gap knew them during that gap. `None`
+    /// until that driver stores its next batch, because the checker takes them from that request.
     leases: Option<LeaseBatch>,
-    /// The nodes that have applied a batch after `lost_until`.
+    /// The nodes that have applied a batch with a time after `lost_until`. Such a node is not
+    /// serving under a renewal that the store has lost, because the later batch has overwritten
+    /// it.
     updated_nodes: BTreeSet<NodeId>,
 }
 
 impl ShortGap {
-    /// Whether a node may still hold a prolonged lease of this group.
+    /// Whether it is possible that another driver has renewed this partition's lease during the
+    /// acknowledgement gap, and that the holder still serves under that renewal.
     fn may_have_prolonged(
         &self,
         group: GroupId,
@@ -104,6 +129,9 @@ impl ShortGap {
         batch.get(group).is_some_and(|row| {
             let holder = batch.holder_id(row);
             let expiration = row.expiration(batch.common_expiration());
+            // A denied lease can still have been renewed, because the store can lose the denial
+            // before another driver reads the lease. A renewal is harmless only if the holder has
+            // also sent Done for the lease. See the scenario `deleted-denial`.
             let is_released = !row.is_prolongable() && done_until.get(&holder) >= Some(&expiration);
             row.is_accepted()
                 && !is_released
@@ -114,13 +142,18 @@ impl ShortGap {
 }
 
 impl DriverWrites {
-    /// Records a gap if a restore fits between the last stored write and the one that is stored
-    /// now. `longest` has the longest timings that may be in force.
-    fn find_gap(&mut self, cluster: &Cluster, index: usize, longest: &Timings) {
+    /// Measures the time between the driver's previous stored write and the one that is being
+    /// stored. If it is long enough for another driver to have taken over, that driver can have
+    /// stored leases which a restore has erased since. This function then records which leases this
+    /// driver must not publish yet. `longest` has the longest timings that any driver can be using.
+    fn record_gap_since_last_write(&mut self, cluster: &Cluster, index: usize, longest: &Timings) {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
         let silence = now - self.stored_at.time.max(self.acknowledged_at.time);
-        // A driver does not notice a freeze that is shorter than the maximum skew.
+        // A driver does not notice a freeze of its machine that is shorter than the maximum skew,
+        // so it can underestimate the time since its last write by that much. In scenarios with
+        // freezes, the checker therefore demands a wait only after a correspondingly longer time.
+        // See the scenario `repeated-short-freezes`.
         let mut takeover = longest.takeover;
         if scenario.has_any(&[Action::FreezeDriver]) {
             takeover += longest.max_skew;
@@ -128,13 +161,19 @@ impl DriverWrites {
         if cluster.drivers().len() == 1 {
             return;
         }
+        // This driver has stored nothing for so long that another driver can have taken over and
+        // published leases, which a restore has then erased. So this driver must publish no lease
+        // until those would have expired. See the scenario `hole-split-then-restore`.
         if now >= self.stored_at.time + takeover + longest.lease_interval {
-            self.unknown_until = self.unknown_until.max(now + expiry(cluster));
+            self.unknown_until = self.unknown_until.max(now + wait_length(cluster));
             return;
         }
         if silence < takeover {
             return;
         }
+        // This driver's writes have paused for long enough that another driver can have taken over
+        // and renewed leases, but not published new ones. So this driver only has to wait before it
+        // replaces a lease that can have been renewed. See the scenario `repeated-stalls`.
         let skew = scenario.timings.max_skew;
         let reading = cluster.drivers()[index].cluster_time(now).unwrap_or(now);
         self.short_gaps.push(ShortGap {
@@ -147,13 +186,15 @@ impl DriverWrites {
     }
 }
 
-/// The time after which a lease with the shortest timings of a run has expired on every clock.
-fn expiry(cluster: &Cluster) -> Duration {
+/// How long a driver must at least wait for the expiration of leases that the store can have lost:
+/// the lease interval plus twice the maximum skew. These are the timings from the start of the run,
+/// because a scenario never changes them to shorter ones than that.
+fn wait_length(cluster: &Cluster) -> Duration {
     let timings = &cluster.first_scenario().timings;
     timings.lease_interval + 2 * timings.max_skew
 }
 
-/// For how long the running nodes will still serve if they get no further batch.
+/// The longest time that is left on any lease which a running, unpaused node is serving.
 fn longest_time_left(cluster: &Cluster) -> Duration {
     let running = cluster.nodes().iter().filter(|node| !node.is_paused());
     let mut longest = Duration::ZERO;
@@ -166,10 +207,12 @@ fn longest_time_left(cluster: &Cluster) -> Duration {
     longest
 }
 
-impl WaitCheck {
+impl LostLeaseCheck {
+    /// Records how long a driver that becomes active must wait before it publishes new leases. The
+    /// first active driver of a run need not wait, because no leases can have been lost.
     pub(crate) fn on_active(&mut self, cluster: &Cluster, index: usize) {
         if std::mem::replace(&mut self.has_had_active_driver, true) {
-            let wait = expiry(cluster).max(longest_time_left(cluster));
+            let wait = wait_length(cluster).max(longest_time_left(cluster));
             self.drivers.entry(index).or_default().unknown_until = cluster.now() + wait;
         }
     }
@@ -189,8 +232,9 @@ impl WaitCheck {
         }
     }
 
-    /// Checks that the cluster record has the progress of the wait for an earlier generation, so
-    /// that the next driver does not begin it again. Call it at the periodic event.
+    /// In a new generation, the driver waits for the leases of the previous one to expire. Checks
+    /// that it stores the progress of this wait in the cluster record, so that the next driver does
+    /// not have to begin again. Call it periodically.
     pub(crate) fn check_progress(
         cluster: &Cluster,
         stored: &ClusterRecord,
@@ -201,13 +245,15 @@ impl WaitCheck {
         else {
             return Ok(());
         };
-        // The whole wait is a quarter longer than the leases, because their maximum skew is not
-        // known.
+        // Converts the amount by which the driver has lowered the stored `earlier_lease` into the
+        // time that it has waited. The driver waits 5/4 of the earlier generation's lease interval,
+        // where the extra quarter stands for that generation's unknown maximum skew.
         let stored_progress = cluster.longest_lease().saturating_sub(earlier_lease) * 5 / 4;
-        // The wait ends with the usual one for lost leases, which each driver makes in full.
+        // Once `earlier_lease` is down to one lease interval, the driver does not have to lower it
+        // further, because each driver waits that long after a takeover anyway.
         if earlier_lease <= fault_model.timings.lease_interval
             || cluster.now()
-                <= since + stored_progress + STORED_STEP + fault_model.record_write_time()
+                <= since + stored_progress + MAX_UNSTORED_PROGRESS + fault_model.record_write_time()
         {
             return Ok(());
         }
@@ -225,8 +271,10 @@ impl WaitCheck {
         )
     }
 
-    /// Records a takeover, a heartbeat or a batch that the store has committed. `longest` has the
-    /// longest timings that may be in force.
+    /// Records a takeover, a heartbeat or a batch that the store has committed. If a batch
+    /// publishes leases while its driver should still be waiting for leases that the store can have
+    /// lost, the published leases are added to `early_leases`. `longest` has the longest timings
+    /// that any driver can be using.
     pub(crate) fn on_committed(
         &mut self,
         cluster: &Cluster,
@@ -234,28 +282,38 @@ impl WaitCheck {
         longest: &Timings,
         counts: &CheckCounts,
     ) {
-        if cluster.drivers()[call.driver].generation != call.generation {
+        // The driver has restarted since it sent this request, so the request says nothing about
+        // what its new process knows. See the test
+        // `standby_replaces_a_driver_that_crashes_at_any_step_of_a_write`.
+        if cluster.drivers()[call.driver].incarnation != call.incarnation {
             return;
         }
         let driver = self.drivers.entry(call.driver).or_default();
-        // Only another driver can have published a lease since this driver's last write.
+        // Another driver has published a lease since this driver's last stored write. This driver
+        // possibly does not know that lease, even if its own writes have paused only briefly. So it
+        // must publish nothing until such a lease would have expired. See the scenario
+        // `replayed-takeover`.
         if self.published_at > driver.stored_at.time {
-            driver.unknown_until = driver.unknown_until.max(cluster.now() + expiry(cluster));
+            driver.unknown_until = driver
+                .unknown_until
+                .max(cluster.now() + wait_length(cluster));
         }
         if !matches!(call.request, StoreRequest::TakeEpoch { .. }) {
-            driver.find_gap(cluster, call.driver, longest);
+            driver.record_gap_since_last_write(cluster, call.driver, longest);
         }
         driver.stored_at = Moment::now(cluster, call.driver);
         driver.unacknowledged.insert(call.id);
 
-        // After a restore, a late copy of a batch can be stored a second time.
+        // The rest looks for leases that a batch publishes too early. It skips a late copy of an
+        // old request, which a restored store can accept again, because that batch was judged when
+        // it was first stored. See the scenario `old-batch-after-heartbeat`.
         let write = match &call.request {
             StoreRequest::Write(write) if call.id > driver.last_batch => write,
             _ => return,
         };
         driver.last_batch = call.id;
         let gaps = &mut driver.short_gaps;
-        gaps.retain(|gap| call.sent_at < gap.ended_at + expiry(cluster));
+        gaps.retain(|gap| call.sent_at < gap.ended_at + wait_length(cluster));
         for gap in gaps.iter_mut() {
             gap.leases
                 .get_or_insert_with(|| write.delta_log.batch().clone());
@@ -285,7 +343,7 @@ impl WaitCheck {
         }
     }
 
-    /// Records that a driver is about to handle the reply that the store has committed a request.
+    /// Records that the acknowledgement of a stored write has reached its driver.
     pub(crate) fn on_acknowledged(&mut self, cluster: &Cluster, index: usize, id: RequestId) {
         if let Some(driver) = self.drivers.get_mut(&index)
             && driver.unacknowledged.remove(&id)
@@ -294,7 +352,11 @@ impl WaitCheck {
         }
     }
 
-    /// Checks the times from which a driver measures a gap. Call it when it has handled a reply.
+    /// To find out whether another driver can have taken over, a driver keeps the times at which
+    /// its last successful write was sent and answered. Checks that these are not later than the
+    /// store has really stored and acknowledged a write of that driver. Otherwise the driver would
+    /// underestimate an acknowledgement gap. Call it after the driver has handled a reply of the
+    /// store.
     pub(crate) fn check_confirmation(
         &self,
         cluster: &Cluster,
@@ -334,8 +396,10 @@ impl WaitCheck {
         )
     }
 
-    /// Checks the leases that a node has taken from a batch of this time. `changes` leaves out the
-    /// stale ones.
+    /// Checks that a node which has applied a batch takes none of the `early_leases`: those that a
+    /// driver has published while it should still have waited for leases that the store can have
+    /// lost. `time` is the timestamp of the batch. `changes` are the batch's changes, without the
+    /// stale leases that the node refuses to serve.
     pub(crate) fn on_applied(
         &mut self,
         node: NodeId,

@@ -1,4 +1,12 @@
-//! [`MessageLog`]: the messages that have reached each process, and the check of answers to offers.
+//! A log of the messages that entitle a driver to change a lease, and the check of each node's
+//! answer to an offer.
+//!
+//! For example, a driver may store a lease as accepted only after its holder has accepted the
+//! offer. `transitions.rs` looks in the [`MessageLog`] to see whether that has really happened.
+//!
+//! Two of the messages belong to a handover. With *Ready*, the successor says that it can take the
+//! next lease. With *Done*, a holder says that it has stopped using all its leases that expire up
+//! to a given time. A *topology* is the list of the nodes that a driver considers to be up.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,36 +26,45 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::transcript::format_time;
 
-/// How long a topology is kept after the driver has received the next one. Requests
-/// that the driver sent before have arrived by then, or never will.
+/// How long the message log keeps a driver's list of running nodes after a newer list has replaced
+/// it. Old lists are needed because a write that reaches the store late is checked against the list
+/// that its driver had when it sent the write. No write is delayed for this long.
 const TOPOLOGY_RETENTION: Duration = Duration::from_secs(600);
 
-/// How long an offer is kept after its expiration. The clock of its node may be behind.
+/// How long the message log keeps an offer after the offer has expired. Expired offers are kept
+/// because a node whose clock is behind can still accept them.
 const OFFER_RETENTION: Duration = Duration::from_secs(60);
 
-/// Number of acceptances and of Ready messages that are kept for each group: those with the latest
-/// starts. More than one is needed, because a restored store brings earlier leases back.
+/// How many acceptances of offers, and how many Ready messages, the message log keeps for each
+/// partition. It keeps those of the newest leases. The last one alone is not enough, because a
+/// restored store can bring back an earlier offer or handover, which a driver then completes.
 const MAX_ANSWERS: usize = 64;
 
-/// The messages that have reached each process.
+/// What the nodes have been offered and have answered, and which nodes each driver has considered
+/// to be up.
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
-    /// For each driver, its latest topologies and their times of arrival.
+    /// For each driver, its recent lists of running nodes, each with the time from which the
+    /// driver had that list. Oldest first.
     topologies: BTreeMap<usize, VecDeque<(ClusterTime, Topology)>>,
-    /// For each node and group, the offers that the node can still accept.
+    /// For each node index and partition, the offers that the node has received and can still
+    /// accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
-    /// For each group, the start and the holder of the latest accepted leases, ascending.
+    /// For each partition, the start and the holder of the latest leases whose offers were
+    /// accepted, ordered by start.
     accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
-    /// For each group: the starts of the latest leases for which a successor was ready, each with
-    /// that successor. Ascending.
+    /// For each partition, the latest Ready messages of handovers, in ascending order. Each has
+    /// the start of the lease that is to be replaced, and the id of the successor.
     ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
+    /// Each node's last Done message: it has stopped using the leases that expire up to this time.
     done_until: BTreeMap<NodeId, HybridTimestamp>,
-    /// The requests not to prolong a lease: group, holder and start. Without a start, one applies
-    /// to any lease.
+    /// The requests of holders not to renew a lease, as partition, holder and start of the lease.
+    /// A request without a start applies to any lease that the holder has of this partition.
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
     /// The nodes that have ever been draining.
     drained: BTreeSet<NodeName>,
-    /// The names of the nodes that have been ready.
+    /// The name of each node that has sent Ready for a handover. Ready identifies the successor by
+    /// id and a stored lease identifies it by name, so this map is needed to compare the two.
     names: BTreeMap<NodeId, NodeName>,
 }
 
@@ -94,10 +111,14 @@ impl MessageLog {
                 self.done_until.insert(*id, *until);
             }
             ClusterEvent::StopRequested(stop) => {
-                // Packets of older versions have no start.
-                let is_old = !cluster.scenario().world_rules().nodes_watch_store && has_old_release;
-                self.stops
-                    .insert((stop.group, stop.holder, stop.start.filter(|_| !is_old)));
+                // A request not to renew a lease normally identifies the lease by its start. An old
+                // version of the exchange protocol can't transmit the start, so a driver can
+                // rightly apply a late request to a newer lease of the same holder. While any
+                // process uses such a version, the request is therefore logged without a start.
+                let may_lose_start =
+                    !cluster.scenario().world_rules().nodes_watch_store && has_old_release;
+                let start = if may_lose_start { None } else { stop.start };
+                self.stops.insert((stop.group, stop.holder, start));
             }
             ClusterEvent::MemberState(name, MemberState::Draining | MemberState::Removing) => {
                 self.drained.insert(name.clone());
@@ -110,8 +131,11 @@ impl MessageLog {
         let offers = self.offers.entry((node, offer.group)).or_default();
         offers.retain(|known| known.expiration.plus(OFFER_RETENTION) > offer.sent);
         match offers.iter_mut().find(|known| known.start == offer.start) {
-            // A driver that has taken over may repeat the offer with a later time than the
-            // driver that made it. The earlier time is exact.
+            // The node has received this offer before. Each copy says when the partition's previous
+            // lease expires, which the node must wait for. A driver that has taken over does not
+            // know that time, and names a later one to be safe. The checker demands only the
+            // earliest time that any copy has named. The test
+            // `offers_that_a_crashed_driver_leaves_open_are_an_outage` reaches this.
             Some(known) => {
                 known.predecessor_expiration = known
                     .predecessor_expiration
@@ -121,7 +145,7 @@ impl MessageLog {
         }
     }
 
-    /// Whether a driver's topology at true time `at` contained a node with this id.
+    /// Whether a driver considered the node with this name and id to be up at the time `at`.
     pub(crate) fn topology_contained(
         &self,
         driver: usize,
@@ -133,14 +157,15 @@ impl MessageLog {
         topologies.any(|topology| topology.id_of(name) == Some(id))
     }
 
-    /// Whether a driver knew at true time `at` that a node had announced its end.
+    /// Whether a driver knew at the time `at` that a node had announced its planned stop.
     pub(crate) fn was_leaving(&self, driver: usize, at: ClusterTime, node: &Incarnation) -> bool {
         let mut topologies = self.topologies_at(driver, at);
         topologies.any(|topology| topology.is_leaving(node))
     }
 
-    /// The topologies that a driver may have used at true time `at`: the last one that arrived
-    /// before, and those that arrived at this very time.
+    /// The lists of running nodes that a driver can have had at the time `at`. The list can change
+    /// several times within one simulated instant, so these are the last list from before `at`, and
+    /// all lists from exactly that time.
     fn topologies_at(&self, driver: usize, at: ClusterTime) -> impl Iterator<Item = &Topology> {
         let received = self.topologies.get(&driver).into_iter();
         received.flat_map(move |received| {
@@ -151,7 +176,7 @@ impl MessageLog {
         })
     }
 
-    /// Whether the holder has accepted a lease.
+    /// Whether `holder` has accepted the offer of the lease with this start.
     pub(crate) fn has_accepted(
         &self,
         group: GroupId,
@@ -162,18 +187,19 @@ impl MessageLog {
         accepted.is_some_and(|accepted| accepted.contains(&(start, holder)))
     }
 
-    /// The nodes that have been ready for the lease after this one.
+    /// The nodes that have sent Ready for a handover of this lease. Only they are allowed to get
+    /// the next lease without an offer.
     pub(crate) fn ready_after(&self, lease: &Lease) -> impl Iterator<Item = NodeId> {
         let ready = self.ready.get(&lease.group).into_iter().flatten();
         ready.filter_map(|(start, node)| (*start == lease.start).then_some(*node))
     }
 
-    /// Whether the holder of a lease has sent a Done that covers it.
+    /// Whether the holder has reported, with a Done message, that it has stopped using this lease.
     pub(crate) fn is_done(&self, lease: &Lease) -> bool {
         self.done_until.get(&lease.holder_id) >= Some(&lease.expiration)
     }
 
-    /// Whether the holder of a lease has requested that it is not prolonged.
+    /// Whether the holder has asked the driver not to renew this lease.
     pub(crate) fn is_stop_requested(&self, lease: &Lease) -> bool {
         let starts = [None, Some(lease.start)].into_iter();
         starts
@@ -181,18 +207,20 @@ impl MessageLog {
             .any(|stop| self.stops.contains(&stop))
     }
 
-    /// The name of a node that has been ready.
+    /// The name of a node. `None` unless the node has sent Ready for a handover.
     pub(crate) fn name_of(&self, id: NodeId) -> Option<&NodeName> {
         self.names.get(&id)
     }
 
-    /// Whether a node is or was draining.
+    /// Whether a node has been draining at any time in this run. A driver is allowed to deny the
+    /// leases of such a node.
     pub(crate) fn has_drained(&self, name: &NodeName) -> bool {
         self.drained.contains(name)
     }
 
-    /// Checks a node's answer to an offer. `previous` is the group's last accepted lease that has
-    /// ended, according to the store.
+    /// Checks that a node accepts only a lease that it was offered, and only after the previous
+    /// lease has expired on every clock. Then logs the acceptance. `previous` is the partition's
+    /// last accepted lease that the store has replaced or removed.
     pub(crate) fn on_answer(
         &mut self,
         cluster: &Cluster,
@@ -220,8 +248,10 @@ impl MessageLog {
             let first = "the node received no offer of this lease".to_owned();
             return fail(Invariant::AnsweredAcceptance, first);
         };
-        // `previous` is not the predecessor of this lease if a later lease was offered since, or if
-        // the offer was repeated and `previous` is this lease itself or a later one.
+        // Normally the node must wait until the stored lease `previous` has expired. But if it
+        // answers an old offer late, or answers an offer a second time, `previous` can be the
+        // offered lease itself or a later one. The node then only has to wait for the
+        // `predecessor_expiration` in the offer.
         let is_latest = offers.iter().all(|other| other.start <= offer.start);
         let previous = previous.filter(|lease| is_latest && lease.start < answer.start);
         let expiration = previous.map(|lease| lease.expiration);
@@ -246,7 +276,8 @@ impl MessageLog {
     }
 }
 
-/// Inserts a value into an ascending list, and keeps the last [`MAX_ANSWERS`].
+/// Inserts a value into a sorted list without duplicates, and keeps only the [`MAX_ANSWERS`]
+/// largest values.
 fn insert_latest<T: Ord>(list: &mut Vec<T>, value: T) {
     if let Err(position) = list.binary_search(&value) {
         list.insert(position, value);

@@ -1,22 +1,29 @@
-//! [`Checker`]: checks the invariants at every event of a simulation.
+//! The [`Checker`] verifies the invariants throughout a simulation, for the whole life of each
+//! lease. It is an [`Observer`]: the simulation calls it at each event, and it passes the event on
+//! to the checks in the modules below.
 //!
 //! The checker trusts neither drivers nor nodes. It sends requests as a client does, reads each
 //! batch back from the store, records the messages that reach each process, and compares clocks
-//! with true time.
+//! with *true time*. True time is the simulator's own clock, which no fault affects and no
+//! simulated process can read.
+//!
+//! Checks that belong to no particular event run at each *sample*. A sample is the periodic event
+//! `Event::SafeTime`, which occurs every 250 ms by default. An *audit* reads the whole store, and
+//! runs much less often.
 //!
 //! | module | checks |
 //! |---|---|
 //! | `clients` | the guards that nodes give, and writes with their tokens |
-//! | `availability` | each time in which a partition is not served, against the `fault_model`, which follows the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
-//! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
+//! | `availability` | each time in which a partition is not served, against the `fault_model`, which follows the injected `faults`. `fault_table` and `budgets` say how long an outage each fault may cause, and `allowances` keeps track of when these times end |
+//! | `single_fault` | the tighter limits for a fault that overlaps no other. For example, a fault that is shorter than the margin must cost no lease |
 //! | `liveness` | failovers, drains and new tables while a disturbance keeps repeating |
-//! | `clocks` | the estimates of nodes and the times of batches, against the clocks of the drivers |
-//! | `lost_leases` | the gaps in a driver's writes, and the wait for leases that the store may have lost |
+//! | `clocks` | each node's estimate of cluster time, and the times of batches, against the clocks of the drivers |
+//! | `lost_leases` | that a driver waits for leases that the store may have lost, for example after none of its writes was acknowledged for a while |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
 //! | `replicas` | which nodes have replicas; `downtime` checks when a node loses them |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
-//! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
+//! | `messages` | answers to offers; also records the messages of handovers, and requests not to renew a lease |
 //! | `commands` | each stored cluster record, and the answers to commands |
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
@@ -79,7 +86,7 @@ use crate::check::fault_model::FaultModel;
 use crate::check::history::HistoryCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::check::liveness::LivenessCheck;
-use crate::check::lost_leases::WaitCheck;
+use crate::check::lost_leases::LostLeaseCheck;
 use crate::check::messages::MessageLog;
 use crate::check::outage_log::OutageLogCheck;
 use crate::check::quiet::QuietCheck;
@@ -95,24 +102,29 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::observer::Observer;
 
-/// Simulated time of the first [audit](Checker::audit). An audit reads the whole store, so each one
-/// doubles that time.
+/// The simulated time from the start of a run until its first [audit](Checker::audit). An audit
+/// reads the whole store and is slow, so the later ones follow at twice this time, four times, and
+/// so on.
 const FIRST_AUDIT: Duration = Duration::from_secs(120);
 
-/// What a run has not checked, although a user would expect it.
+/// Something that a run could not check, although a user would expect it to. Reports list these, so
+/// that a run without a violation does not seem to prove more than it does.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Omission {
-    /// Even without faults, renewals may be too late.
+    /// Availability was not checked, because the scenario's store or network is so slow that
+    /// renewals can be too late even without faults.
     SlowSettings,
-    /// No driver works at the end.
+    /// Partitions are unserved at the end of the run, but no driver is working, so the checker
+    /// could not demand a recovery.
     NoDriver,
-    /// An operation has not run.
+    /// An operation of the scenario has not run. Its field `on` names an event that triggers it,
+    /// and that event never occurred.
     NoTrigger,
 }
 
 impl Omission {
-    /// What was not checked, and why.
+    /// The text for a report, which says what was not checked and why.
     pub fn description(self) -> &'static str {
         match self {
             Self::SlowSettings => {
@@ -126,7 +138,7 @@ impl Omission {
     }
 }
 
-/// The checker of one run. It keeps the first violation.
+/// Verifies the invariants during one run of a simulation, and keeps the first violation.
 ///
 /// # Examples
 ///
@@ -153,7 +165,8 @@ pub struct Checker {
     clients: ClientCheck,
     tracker_log: TrackerLog,
     message_log: MessageLog,
-    /// Highest revision that the store has reported in a reply or a watch event.
+    /// The highest revision that the store has reported in a reply or a watch event. A crash of
+    /// the store must not lose any write up to this revision.
     acknowledged: Revision,
     leadership: LeadershipCheck,
     request: Option<RunningRequest>,
@@ -165,32 +178,35 @@ pub struct Checker {
     single_fault: SingleFaultCheck,
     liveness: LivenessCheck,
     clocks: ClockCheck,
-    waits: WaitCheck,
-    /// The index of the driver that handles a reply of the store in the current event.
+    lost_leases: LostLeaseCheck,
+    /// The index of the driver that handles a reply of the store in the current event, if any.
     answered_driver: Option<usize>,
     batch_log: BatchLog,
     history: HistoryCheck,
     outage_log: OutageLogCheck,
     served_count: ServedCountCheck,
     write_volume: WriteVolumeCheck,
-    /// Simulated time of the next audit. `None` before the first event.
+    /// When the next [audit](Self::audit) is due, as the time since the start of the run. `None`
+    /// until the first event has been handled.
     next_audit: Option<Duration>,
-    /// Whether the current event is the periodic one.
+    /// Whether the current event is `Event::SafeTime`, at which the periodic checks run.
     is_sample: bool,
     new_record: Option<NewRecord>,
     counts: CheckCounts,
     violation: Option<Violation>,
 }
 
-/// The cluster record that the store is about to write.
+/// A cluster record that a driver has asked the store to write. The checker keeps it until the
+/// reply shows whether it was stored.
 #[derive(Debug)]
 struct NewRecord {
-    /// Index of the driver that has sent it.
+    /// The index of the driver that has sent the request.
     driver: usize,
     catalog: Arc<Catalog>,
 }
 
-/// The request that the store is executing.
+/// A takeover, heartbeat or batch that the store is executing. The checker keeps it until the reply
+/// shows whether it was stored.
 #[derive(Debug)]
 struct RunningRequest {
     call: StoreCall,
@@ -198,12 +214,13 @@ struct RunningRequest {
 }
 
 impl Checker {
-    /// The checker of a simulation that has not begun. It accepts the leases of the initial state.
+    /// Creates the checker for a simulation that has not run yet. If the scenario starts with the
+    /// leases of an existing cluster, the checker takes these leases to be correct.
     pub fn new(cluster: &Cluster) -> Self {
         let clients = ClientCheck::new(cluster);
         Self {
-            history: HistoryCheck::new(clients.may_time_lag),
-            outage_log: OutageLogCheck::new(cluster, clients.may_time_lag),
+            history: HistoryCheck::new(clients.cluster_time_may_lag),
+            outage_log: OutageLogCheck::new(cluster, clients.cluster_time_may_lag),
             rules: cluster.scenario().rules(),
             store_model: cluster
                 .watched_batch()
@@ -216,34 +233,37 @@ impl Checker {
         }
     }
 
-    /// The first violation.
+    /// The first violation of the run, or `None` if all invariants have held so far.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
-    /// Converts the checker into the first violation.
+    /// Consumes the checker, and returns the first violation of the run, if there was one.
     pub fn into_violation(self) -> Option<Violation> {
         self.violation
     }
 
-    /// For each invariant that the model keeps, the number of checks that could have failed.
+    /// Lists each invariant with the number of times it was checked in a situation in which it
+    /// could have failed. Invariants that don't apply to the simulated model are left out.
     pub fn checks(&self) -> impl Iterator<Item = (Invariant, u64)> {
         self.counts
             .counts()
             .filter(|(invariant, _)| invariant.exemption(self.rules).is_none())
     }
 
-    /// For how much of the time with faults the checker has demanded service.
+    /// How strict the check of availability was: the time since the first fault, summed over all
+    /// partitions, and the part of that time in which an outage would have been a violation.
     pub(crate) fn partition_time(&self) -> PartitionTime {
         self.availability.partition_time
     }
 
-    /// The budget of an outage that lasts, or that the last event has ended.
+    /// For how long the checker allows this outage of a partition to last. Call it only for an
+    /// outage that is still going on, or that has ended in the last event.
     pub(crate) fn budget(&self, cluster: &Cluster, outage: GroupOutage) -> OutageBudget {
         self.availability.budget(cluster, &self.fault_model, outage)
     }
 
-    /// What the run has not checked. Call it at the end.
+    /// Lists the checks that this run had to leave out. Call it at the end of the run.
     pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
         let all = [
             (!Budgets::of(cluster.first_scenario()).can_renew).then_some(Omission::SlowSettings),
@@ -256,7 +276,8 @@ impl Checker {
         all.into_iter().flatten().collect()
     }
 
-    /// Records an error or a panic of the code under test.
+    /// Records an error or a panic of the code under test as a violation of `no-failure`, unless
+    /// the run already has a violation. `elapsed` is the simulated time since the start.
     pub fn fail(&mut self, elapsed: Duration, error: &str) {
         self.violation.get_or_insert_with(|| Violation {
             invariant: Invariant::NoFailure,
@@ -267,8 +288,9 @@ impl Checker {
         });
     }
 
-    /// Reads the store as `sizes`, `outages` and `verify` do, and checks the results. The checker
-    /// does that by itself at growing intervals. Call it once more at the end of a run.
+    /// Reads the store as the commands `sizes`, `outages` and `verify` do, and checks their
+    /// results. During a run, the checker calls this itself at growing intervals. Call it once more
+    /// at the end of the run.
     pub fn audit(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         let result = self.history.audit(
             cluster,
@@ -282,14 +304,15 @@ impl Checker {
         self.record(cluster, result);
     }
 
-    /// The checks that run at the periodic event, when the cluster knows which groups are served.
+    /// Runs the periodic checks. Call it after `Event::SafeTime`, when the cluster has just updated
+    /// its list of unserved partitions.
     fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
         self.clocks.check_estimates(cluster, &self.counts)?;
         let fault_model = &self.fault_model;
         self.liveness.check(cluster, fault_model, &self.counts)?;
         self.replicas.downtimes.check_due(cluster, fault_model)?;
         if let Some(stored) = &self.replicas.stored {
-            WaitCheck::check_progress(cluster, stored.record(), fault_model)?;
+            LostLeaseCheck::check_progress(cluster, stored.record(), fault_model)?;
         }
         self.history
             .check_compacted(cluster, store, self.batch_log.batches(), fault_model)?;
@@ -297,8 +320,8 @@ impl Checker {
         self.served_count.check(cluster, fault_model, &self.counts)
     }
 
-    /// Checks the outages that the event has ended. At the periodic event, also checks those that
-    /// still last.
+    /// Checks the outages that ended in the current event against their budgets. If this is the
+    /// periodic event (`is_sample`), it also checks the outages that are still going on.
     fn check_availability(&mut self, cluster: &Cluster, is_sample: bool) -> CheckResult {
         self.availability.check_ended(cluster, &self.fault_model)?;
         if is_sample {
@@ -309,6 +332,8 @@ impl Checker {
         Ok(())
     }
 
+    /// Updates the checks after the store has lost acknowledged writes, because it was restored or
+    /// because keys were deleted or damaged. They continue from what is left in the store.
     fn follow_lost_writes(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
         let revision = store.revision()?;
         self.acknowledged = self.acknowledged.min(revision);
@@ -321,6 +346,7 @@ impl Checker {
         Ok(())
     }
 
+    /// Passes the keys that a fault has just deleted or damaged to the checks that depend on them.
     fn follow_lost_values(
         &mut self,
         cluster: &Cluster,
@@ -336,6 +362,8 @@ impl Checker {
         Ok(())
     }
 
+    /// Keeps a failed check as the run's violation, unless there is an earlier violation or the
+    /// invariant does not apply to the simulated model.
     fn record(&mut self, cluster: &Cluster, result: CheckResult) {
         if let Err(failure) = result
             && failure.invariant.exemption(self.rules).is_none()
@@ -376,7 +404,7 @@ impl Observer for Checker {
             } => {
                 self.answered_driver = Some(*index);
                 if matches!(reply, StoreReply::Committed(_) | StoreReply::Written { .. }) {
-                    self.waits.on_acknowledged(cluster, *index, *id);
+                    self.lost_leases.on_acknowledged(cluster, *index, *id);
                 }
             }
             Event::Driver {
@@ -462,7 +490,7 @@ impl Observer for Checker {
         ) = (self.request.take(), reply)
         {
             let driver = call.driver;
-            self.waits
+            self.lost_leases
                 .on_committed(cluster, &call, &self.fault_model.timings, &self.counts);
             let mut result = self.leadership.on_committed(
                 cluster,
@@ -472,7 +500,9 @@ impl Observer for Checker {
                 &self.counts,
             );
             if matches!(request, DriverRequest::Takeover(_)) {
-                // The end of a pause can cause a takeover before the next periodic event shows it.
+                // When a paused process resumes, that can cause a takeover before the next periodic
+                // event has updated the checker's list of faults (`fault_model`). Without this
+                // update, the checker would report a takeover in a cluster without faults.
                 self.fault_model.update_faults(cluster);
                 result = result.and(self.quiet.on_takeover(
                     cluster,
@@ -573,7 +603,9 @@ impl Observer for Checker {
                 .on_cluster_event(cluster, event, &self.fault_model, &self.counts);
         self.record(cluster, result);
         match event {
-            // Requests of clients change nothing in the cluster.
+            // After an operation, the checks that expect an undisturbed cluster are suspended for a
+            // while. The operation `timed-requests` is an exception, because it only sends requests
+            // of clients and changes nothing in the cluster.
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
@@ -590,17 +622,19 @@ impl Observer for Checker {
             ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
                 let result = self.leadership.on_active(cluster, *driver, *epoch);
                 self.record(cluster, result);
-                // The first driver can find imported leases of any length.
-                if self.waits.has_had_active_driver {
+                // `clocks.on_active` checks that the driver has found no stored lease with too much
+                // time left. The run's first active driver is exempt, because the scenario can
+                // start with imported leases of any length.
+                if self.lost_leases.has_had_active_driver {
                     let longest = &self.fault_model.timings;
                     let result = self.clocks.on_active(cluster, *driver, longest);
                     self.record(cluster, result);
                 }
-                self.waits.on_active(cluster, *driver);
+                self.lost_leases.on_active(cluster, *driver);
             }
-            ClusterEvent::DriverDown(driver) => self.waits.on_driver_down(*driver),
+            ClusterEvent::DriverDown(driver) => self.lost_leases.on_driver_down(*driver),
             ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
-            ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
+            ClusterEvent::NewGeneration => self.lost_leases.on_new_generation(cluster),
             ClusterEvent::DriverUp(_) => {
                 self.replicas.on_driver_up(cluster.now());
                 self.quiet.on_driver_up();
@@ -626,7 +660,7 @@ impl Observer for Checker {
                 let node = (*index, *id);
                 let counts = &self.counts;
                 self.clients.on_applied(cluster, *index, *id, update);
-                let awaited = self.waits.on_applied(*id, update.time, changes);
+                let awaited = self.lost_leases.on_applied(*id, update.time, changes);
                 let received = self
                     .store_model
                     .check_received(cluster, *index, *id, update, counts);
@@ -657,7 +691,10 @@ impl Observer for Checker {
             ),
             ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
             ClusterEvent::Answered(id, Err(error)) => self.commands.on_failed(*id, error),
-            // The node connects again at once, so no budget would show this.
+            // Unless a fault damages packets, a protocol error is a bug in the exchange. It is
+            // reported here because the node connects again at once, so that it causes no outage
+            // which another check would notice. The test
+            // `corrupted_packets_are_detected_and_the_node_reconnects` reaches this.
             ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
                 if !cluster.scenario().has_any(&[Action::CorruptPackets]) =>
             {
@@ -669,7 +706,7 @@ impl Observer for Checker {
                 )
             }
             ClusterEvent::Done(node, id, until) => {
-                self.waits.on_done(*id, *until);
+                self.lost_leases.on_done(*id, *until);
                 self.clients.on_done(cluster, *node, *until, &self.counts)
             }
             ClusterEvent::TimedRequests(node, guards) => {
@@ -693,7 +730,9 @@ impl Observer for Checker {
     fn after_step(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
         if let Some(driver) = self.answered_driver.take() {
-            let result = self.waits.check_confirmation(cluster, driver, &self.counts);
+            let result = self
+                .lost_leases
+                .check_confirmation(cluster, driver, &self.counts);
             self.record(cluster, result);
         }
         if self.next_audit.is_none() {

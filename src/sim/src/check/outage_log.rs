@@ -1,8 +1,13 @@
-//! [`OutageLogCheck`]: compares the stored outages with the times in which partitions were really
-//! not served.
+//! Compares the outage log, which the drivers write, with the times in which partitions were really
+//! not served. This is the invariant `outages-recorded`.
 //!
-//! A driver knows only the stored leases and the reports that reach it. So the limits depend on
-//! whether a fault has disturbed these. docs/SIMULATION.md states them for users.
+//! The comparison goes both ways. Each stored outage must have happened (`check_ended`), and each
+//! real outage that is long enough must be stored (`check_complete`). In addition, `audit` checks
+//! that `leasehold outages` would show what the drivers wrote.
+//!
+//! A driver knows only the stored leases and the reports that reach it from the nodes. So the check
+//! is strict after a single fault, and much more tolerant if faults have disturbed the driver or
+//! the reports. docs/SIMULATION.md states the limits for users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,52 +32,67 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::transcript::format_clock;
 
-/// Shorter outages need not be recorded.
+/// A driver need not record an outage that is shorter than this, because it can fall between two
+/// reports of a node.
 const MIN_RECORDED: Duration = Duration::from_secs(1);
 
-/// Number of the latest stored outages that a new one is compared with.
+/// When the check searches the log for a duplicate of an outage record, or for the record of an
+/// outage that has just ended, it reads only this many of the newest outage records.
 const COMPARED_OUTAGES: usize = 16;
 
-/// Checks the invariant `outages-recorded`. All times are true time.
+/// Checks the invariant `outages-recorded`: the drivers' outage log must agree with the outages
+/// that really happened. All times are on the simulator's exact clock.
 #[derive(Debug, Default)]
 pub(crate) struct OutageLogCheck {
-    /// One of this many groups is followed.
+    /// The check compares the outages of only one in this many partitions with the log, which
+    /// saves work in a large cluster. The value is 1 in a small cluster.
     sample_every: u64,
-    /// The lease interval at the start. No later one is shorter.
+    /// The lease interval at the start of the run. `scale-timings` never sets a shorter one.
     shortest_lease: Duration,
-    /// The past periods in which each of the followed groups was not served.
+    /// For each sampled partition, the real outages that have ended.
     periods: GroupMap<Vec<Period>>,
-    /// The periods that the log must list, once its driver has had the time to store them.
+    /// The real outages that the log must list as soon as the driver has had the time to store
+    /// them, oldest first.
     expected: VecDeque<(GroupId, Period)>,
-    /// The outages that the store is about to write.
+    /// The outage records in the request that the store is executing. They move to `written` if
+    /// the write succeeds.
     pending: Vec<Arc<OutageRecord>>,
-    /// Each version of each outage that the store has written, by the outage's number.
+    /// All versions of each outage record that the store has written, by the number of the outage.
+    /// A restore can bring an older version back.
     written: BTreeMap<u64, Vec<WrittenOutage>>,
-    /// When a driver has last become active, or the store has lost writes. Outages before that may
-    /// be lost.
-    recorded_since: ClusterTime,
-    /// When a partition has last got a server, or was dropped.
+    /// The last time at which a driver became active, or the store lost revisions. Outages from
+    /// before that time may be missing from the log.
+    complete_since: ClusterTime,
+    /// The last time at which a real outage may have ended, because a node began to serve a
+    /// partition, or because tables were dropped.
     served_at: ClusterTime,
-    /// When operations ran.
+    /// The times at which the scenario has run an operation, such as a crash, or has reached
+    /// `heal`, ascending. If at most one of these times is near an outage, that outage has a
+    /// single cause and is checked more strictly.
     operations: Vec<ClusterTime>,
-    /// The times in which faults have disturbed the reports of nodes, or have shortly before.
+    /// The periods in which a fault may have kept the nodes' reports from the driver. Each one
+    /// includes the time for the nodes to reconnect after the fault.
     unreliable_reports: Vec<Period>,
-    /// When the store has lost revisions.
+    /// The times at which the store has lost its newest revisions, by a crash or a restore.
     truncations: Vec<ClusterTime>,
-    /// When a driver has last missed the reply to a batch.
+    /// The last time at which a driver could not tell whether the store had written its batch.
     unanswered_write_at: ClusterTime,
-    /// Whether a fault may have left the store without leases, and no partition has got a server
-    /// since.
-    may_lack_leases: bool,
-    /// Whether the active driver has begun on such a store, and may take the cluster for a new
-    /// one.
-    may_seem_new: bool,
+    /// Whether the store may have no leases at all. This becomes true when a fault deletes leases
+    /// or erases revisions, and false when a node starts to serve a partition.
+    store_may_lack_leases: bool,
+    /// Whether the active driver may have found no trace of earlier leases when it became active.
+    /// It then takes the cluster for a new one, and records no outage for the time until it has
+    /// granted the first leases.
+    driver_may_assume_new_cluster: bool,
     /// Whether a fault has made the store lose any acknowledged write.
     has_lost_writes: bool,
-    /// Whether a fault has deleted or damaged stored outages.
-    is_damaged: bool,
-    /// Whether the times of drivers can't be compared with true time.
-    may_time_lag: bool,
+    /// Whether a fault has deleted or damaged outage records. The log then need not be complete
+    /// for the rest of the run.
+    is_log_damaged: bool,
+    /// Whether the scenario can make cluster time fall behind the simulator's clock, for example
+    /// by freezing a driver. The times in the log then can't be compared with those of the real
+    /// outages.
+    cluster_time_may_lag: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +109,7 @@ struct WrittenOutage {
 }
 
 impl Period {
+    /// The period that an outage record lists. An outage that has not ended counts until `now`.
     fn of(record: &OutageRecord, now: ClusterTime) -> Self {
         Self {
             from: record.outage.from,
@@ -96,6 +117,7 @@ impl Period {
         }
     }
 
+    /// Whether two periods overlap, or are at most `distance` apart.
     fn is_near(self, other: Self, distance: Duration) -> bool {
         self.from <= other.to + distance && other.from <= self.to + distance
     }
@@ -113,18 +135,22 @@ impl std::fmt::Display for Period {
 }
 
 impl OutageLogCheck {
-    pub(crate) fn new(cluster: &Cluster, may_time_lag: bool) -> Self {
+    pub(crate) fn new(cluster: &Cluster, cluster_time_may_lag: bool) -> Self {
         Self {
-            // An odd number selects other partitions in each table.
+            // `| 1` makes the number odd. Otherwise the sample could contain the same partition
+            // numbers in every table.
             sample_every: (cluster.group_count() / MAX_EXHAUSTIVE_LEASES as u64) | 1,
-            may_time_lag,
+            cluster_time_may_lag,
             shortest_lease: cluster.scenario().timings.lease_interval,
             ..Self::default()
         }
     }
 
-    fn follows(&self, group: GroupId) -> bool {
-        group.packed().is_multiple_of(self.sample_every) && !self.may_time_lag
+    /// Whether the real outages of this partition are compared with the outage log. This is false
+    /// for all partitions if the cluster's clocks can fall behind the simulator's clock, because
+    /// the times can't be compared then.
+    fn is_sampled(&self, group: GroupId) -> bool {
+        group.packed().is_multiple_of(self.sample_every) && !self.cluster_time_may_lag
     }
 
     pub(crate) fn on_cluster_event(
@@ -136,15 +162,19 @@ impl OutageLogCheck {
         let now = cluster.now();
         match event {
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
-                self.on_memory_lost(now);
-                let knows_of_past = cluster.drivers()[*index]
+                self.forget_expected_outages(now);
+                let knows_earlier_generation = cluster.drivers()[*index]
                     .running
                     .as_ref()
                     .is_some_and(|driver| driver.catalog().record().earlier_lease.is_some());
+                // If the store and all nodes have lost the leases, a new driver can't know that the
+                // cluster has run before, unless the cluster record mentions an earlier generation.
+                // `periods` is not empty if the cluster has in fact served partitions.
                 let are_leases_forgotten =
                     !self.periods.is_empty() && are_all_leases_gone(cluster, *index);
-                self.may_seem_new =
-                    (self.may_lack_leases || are_leases_forgotten) && !knows_of_past;
+                self.driver_may_assume_new_cluster = (self.store_may_lack_leases
+                    || are_leases_forgotten)
+                    && !knows_earlier_generation;
             }
             ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_)) => self.unanswered_write_at = now,
             ClusterEvent::OperationExecuted(operation)
@@ -155,10 +185,10 @@ impl OutageLogCheck {
             ClusterEvent::Healed => self.operations.push(now),
             ClusterEvent::TablesDropped(_) => self.served_at = now,
             ClusterEvent::ServingStarted(starts) => {
-                self.may_lack_leases = false;
+                self.store_may_lack_leases = false;
                 self.served_at = now;
                 for start in starts {
-                    if !self.follows(start.group) {
+                    if !self.is_sampled(start.group) {
                         continue;
                     }
                     let period = Period {
@@ -166,14 +196,15 @@ impl OutageLogCheck {
                         to: now,
                     };
                     self.periods.get_or_default(start.group).push(period);
-                    let spans_takeover = period.from <= self.recorded_since;
-                    // Nodes of Ignite don't answer during an election, although their leases are
-                    // valid.
+                    let spans_takeover = period.from <= self.complete_since;
+                    // In the model `ignite-3`, no node answers requests while the store elects a
+                    // leader. The leases stay valid, so the drivers don't record that time as an
+                    // outage.
                     let is_election =
                         spans_takeover && cluster.scenario().world_rules().store_runs_on_nodes;
                     if start.last_server.is_some()
                         && !is_election
-                        && (self.is_observable(period, fault_model)
+                        && (self.must_be_noticed(period, fault_model)
                             || self.was_noticed(start.group, period, fault_model))
                     {
                         self.expected.push_back((start.group, period));
@@ -184,25 +215,36 @@ impl OutageLogCheck {
         }
     }
 
-    /// Whether the active driver must have noticed an outage.
-    fn is_observable(&self, period: Period, fault_model: &FaultModel) -> bool {
+    /// Whether a real outage was so long that the active driver must have noticed it. After a
+    /// single fault, the driver must notice any outage of more than about 2 s. If there were
+    /// several faults, or a fault has kept the nodes' reports from the driver, the outage must be
+    /// much longer.
+    fn must_be_noticed(&self, period: Period, fault_model: &FaultModel) -> bool {
         let budgets = &fault_model.budgets;
 
         if self.has_single_cause(period, fault_model)
             && fault_model.were_reports_reliable(period.from)
         {
             period.to - period.from > MIN_RECORDED + 2 * budgets.observation
-        } else if self.may_seem_new && period.from <= self.recorded_since + budgets.last_expiry {
+        } else if self.driver_may_assume_new_cluster
+            && period.from <= self.complete_since + budgets.last_expiry
+        {
+            // The store may have lost all leases, so that the driver took the cluster for a new
+            // one. The time before the first leases of a new cluster is no outage, so the driver
+            // need not record it.
             false
         } else {
-            // A new driver needs the time of a lease to learn from the nodes what they hold.
-            let from = period.from.max(self.recorded_since + budgets.last_expiry);
+            // A driver that has just become active, or whose store has lost writes, needs about a
+            // lease interval to learn from the nodes which leases they hold. So only the part of
+            // the outage after that time counts towards its length.
+            let from = period.from.max(self.complete_since + budgets.last_expiry);
             period.to > from + max_unnoticed(fault_model)
         }
     }
 
-    /// Whether the start of an outage with a single cause is stored already. Its end must then be
-    /// right too.
+    /// Whether the driver has already stored the start of a real outage that has a single cause.
+    /// The driver has then evidently noticed the outage, so it must record the right end too, even
+    /// if the outage was short enough to be missed.
     fn was_noticed(&self, group: GroupId, period: Period, fault_model: &FaultModel) -> bool {
         let has_same_start = |written: &WrittenOutage| {
             Period::of(&written.record, period.to)
@@ -214,25 +256,31 @@ impl OutageLogCheck {
         period.to - period.from > MIN_RECORDED
             && self.has_single_cause(period, fault_model)
             && self
-                .latest()
+                .latest_versions()
                 .rev()
                 .take(COMPARED_OUTAGES)
                 .any(has_same_start)
     }
 
-    /// Whether at most one operation has run during an outage, or within a recovery before it.
+    /// Whether at most one operation of the scenario can have caused an outage. An operation counts
+    /// if it ran during the outage, or so shortly before that the cluster could still be
+    /// recovering.
     fn has_single_cause(&self, period: Period, fault_model: &FaultModel) -> bool {
         let count_until = |time: ClusterTime| self.operations.partition_point(|at| *at <= time);
         count_until(period.to) <= count_until(period.from - fault_model.budgets.recovery) + 1
     }
 
-    /// Whether the recorded times of an outage must be the true ones.
+    /// Whether the driver had all it needs to record the real start and end of an outage. The
+    /// outage must have a single cause, and the driver must have stayed active and reached the
+    /// store and all running nodes.
     fn is_exact(&self, period: Period, fault_model: &FaultModel) -> bool {
         self.has_single_cause(period, fault_model) && fault_model.was_undisturbed(period.from)
     }
 
-    /// By how much the recorded times of an outage can differ from the true ones. For example, a
-    /// node with a slow link takes the driver's clock to be ahead by up to half a lease interval.
+    /// By how much the checker lets the recorded times of an outage differ from the real ones.
+    /// After several faults, or after a fault of the driver or the network, it allows half a lease
+    /// interval more. For example, a node with a slow link can estimate the driver's clock too high
+    /// by that much, and so stops serving before the driver expects it.
     fn max_shift(&self, period: Period, fault_model: &FaultModel) -> Duration {
         let observation = fault_model.budgets.observation;
         if self.is_exact(period, fault_model) {
@@ -242,14 +290,17 @@ impl OutageLogCheck {
         }
     }
 
-    /// Whether a driver could not know that partitions were served:
+    /// Whether a driver may have had good reason to record an outage, although the partitions were
+    /// served. There are four such cases:
     ///
-    /// * their leases were expired on its clock for no longer than clocks may differ;
-    /// * or the reports of nodes have been disturbed for so long that the confirmed leases may have
-    ///   expired;
-    /// * or another driver may have renewed them, whose takeover the store has lost;
-    /// * or nodes that watch the store have got a renewal whose reply was lost, and have not
-    ///   reported that yet.
+    /// * The outage is no longer than the maximum skew. The leases may have expired on the driver's
+    ///   clock, but not on the holder's.
+    /// * In the model `ignite-3`, the reply to a renewal was lost. The nodes got the renewal from
+    ///   the store, and the driver learns that only from their next reports.
+    /// * A fault has kept the nodes' reports from the driver for at least half a lease interval.
+    ///   The driver then can't know that its renewals have reached the nodes.
+    /// * The store has just lost revisions. These may have contained renewals by another driver, of
+    ///   which this driver knows nothing.
     fn is_unverifiable(
         &self,
         cluster: &Cluster,
@@ -262,11 +313,11 @@ impl OutageLogCheck {
             .get(&record.outage.number)
             .and_then(|versions| versions.first());
         let noticed_at = first.map_or(recorded.to, |written| written.at);
-        let is_long = |period: &Period| {
+        let is_long_disturbance = |period: &Period| {
             period.is_near(recorded, Duration::ZERO)
                 && period.from + self.shortest_lease / 2 <= noticed_at
         };
-        let is_near = |at: &ClusterTime| {
+        let is_around_outage = |at: &ClusterTime| {
             (recorded.from - fault_model.budgets.last_expiry..=noticed_at).contains(at)
         };
         let is_within_skew =
@@ -277,12 +328,12 @@ impl OutageLogCheck {
                 <= recorded.from + fault_model.budgets.observation + fault_model.timings.tick;
         is_within_skew
             || is_before_next_report
-            || self.unreliable_reports.iter().any(is_long)
-            || self.truncations.iter().any(is_near)
+            || self.unreliable_reports.iter().any(is_long_disturbance)
+            || self.truncations.iter().any(is_around_outage)
     }
 
-    /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and
-    /// whenever a fault may have started.
+    /// Extends `unreliable_reports` while a fault can keep the nodes' reports from the driver. Call
+    /// it at each periodic `Event::SafeTime`, and whenever a fault may have started.
     pub(crate) fn follow_faults(&mut self, now: ClusterTime, fault_model: &FaultModel) {
         if !fault_model.are_reports_disturbed() {
             return;
@@ -294,8 +345,11 @@ impl OutageLogCheck {
         }
     }
 
-    fn on_memory_lost(&mut self, now: ClusterTime) {
-        self.recorded_since = now;
+    /// Stops demanding that the log lists the outages that have ended so far. This is necessary
+    /// after a takeover, because the new driver does not know which outages its predecessor had yet
+    /// to store, and after a restore, which erases the newest outage records.
+    fn forget_expected_outages(&mut self, now: ClusterTime) {
+        self.complete_since = now;
         self.expected.clear();
     }
 
@@ -304,23 +358,24 @@ impl OutageLogCheck {
     }
 
     pub(crate) fn on_values_lost(&mut self, keys: &[Bytes]) {
-        self.is_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
-        self.may_lack_leases |= keys.iter().any(|key| key.starts_with(LEASE_PREFIX));
+        self.is_log_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
+        self.store_may_lack_leases |= keys.iter().any(|key| key.starts_with(LEASE_PREFIX));
         self.pending.clear();
     }
 
     /// Records that the store has lost all revisions after `kept`.
     pub(crate) fn truncate(&mut self, now: ClusterTime, kept: Revision) {
-        self.on_memory_lost(now);
+        self.forget_expected_outages(now);
         self.truncations.push(now);
-        self.may_lack_leases = true;
+        self.store_may_lack_leases = true;
         self.written.retain(|_, versions| {
             versions.retain(|version| version.revision <= kept);
             !versions.is_empty()
         });
     }
 
-    /// Records the outages of the request that the store is about to execute.
+    /// Remembers the outage records in a request that the store is about to execute. If the store
+    /// writes them, `on_revision` checks them.
     pub(crate) fn on_request(&mut self, request: &StoreRequest) {
         self.pending = match request {
             StoreRequest::WriteOutages { write, .. } => write.records.clone(),
@@ -328,7 +383,7 @@ impl OutageLogCheck {
         };
     }
 
-    /// Checks the outages that the store has written.
+    /// Checks the outage records that a new revision of the store has written, if there are any.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
@@ -360,7 +415,8 @@ impl OutageLogCheck {
     }
 
     /// Checks that an outage is not blamed on lost writes or on a restart that did not happen.
-    /// These two causes send an operator to look for a failure, so `unknown` would be better.
+    /// Either cause would make an operator search for a failure in vain, so a driver that is not
+    /// sure must record the cause `unknown`.
     fn check_cause(
         &self,
         cluster: &Cluster,
@@ -368,7 +424,10 @@ impl OutageLogCheck {
         fault_model: &FaultModel,
     ) -> CheckResult {
         let outage = &record.outage;
-        let earliest_restart = if self.may_time_lag {
+        // Normally the node must have restarted shortly before the outage or later. But if the
+        // cluster's clocks can fall behind the simulator's clock, the recorded start of the outage
+        // can't be compared with the time of the restart, so a restart at any time is accepted.
+        let earliest_restart = if self.cluster_time_may_lag {
             ClusterTime::ZERO
         } else {
             outage.from - fault_model.budgets.recovery
@@ -388,8 +447,9 @@ impl OutageLogCheck {
         check_failed(Invariant::OutagesRecorded, None, listed, truth)
     }
 
-    /// Checks that each partition of an ended outage was not served, and that the outage is not
-    /// longer than the true one.
+    /// Checks the record of an outage that has ended. Each partition in it must really have been
+    /// unserved, no other record may list the same outage, and the recorded outage must not be
+    /// longer than the real one.
     fn check_ended(
         &self,
         cluster: &Cluster,
@@ -410,6 +470,8 @@ impl OutageLogCheck {
         if outage.partitions != record.groups.len() as u64 {
             return fail(None, format!("it has {}", record.groups.len()));
         }
+        // Only a cluster that continues from an existing state can have an outage that started
+        // before the simulation.
         if recorded.from < cluster.started_at() && cluster.scenario().initial_state.is_none() {
             return fail(None, "the cluster has started later".to_owned());
         }
@@ -423,7 +485,7 @@ impl OutageLogCheck {
                     > period.from.max(recorded.from) + MIN_RECORDED.max(budgets.observation)
         };
         if let Some(other) = self
-            .latest()
+            .latest_versions()
             .rev()
             .take(COMPARED_OUTAGES)
             .map(|written| &*written.record)
@@ -439,10 +501,16 @@ impl OutageLogCheck {
         let mut actual: Option<Period> = None;
         let mut has_all_groups = true;
         for group in record.groups.iter() {
-            if !self.follows(group) || !cluster.catalog().contains(group) {
+            // The real outages are not known for a partition outside the sample, or of a dropped
+            // table. That partition may have been the first or the last of the outage, so the total
+            // length can't be checked either.
+            if !self.is_sampled(group) || !cluster.catalog().contains(group) {
                 has_all_groups = false;
                 continue;
             }
+            // The simulator only notices expirations from time to time, so a driver can store a
+            // short outage before the simulator has seen it. See the scenario
+            // `outage-between-two-samples`.
             let present = cluster
                 .serving()
                 .unserved_since(group)
@@ -453,6 +521,9 @@ impl OutageLogCheck {
                 .chain(present)
                 .filter(|period| period.is_near(recorded, distance));
             let Some(first) = near.next() else {
+                // The partition was served during the whole recorded outage. That is a violation,
+                // unless a fault has kept the driver from knowing it. The scenario
+                // `short-gap-hides-renewal` reaches this.
                 if self.is_unverifiable(cluster, record, recorded, fault_model) {
                     return Ok(());
                 }
@@ -462,7 +533,10 @@ impl OutageLogCheck {
             all.from = all.from.min(first.from);
             all.to = all.to.max(near.next_back().unwrap_or(first).to);
         }
-        // The simulator counts a node whose service is down as serving, and the log does not.
+        // The recorded outage must not be longer than the real one. This is only checked if the
+        // driver could know the exact times. It is also skipped if the program that uses a node
+        // (its service) was down, because the log counts that time as an outage, whereas the
+        // simulator counts the node as serving.
         match actual.filter(|_| {
             has_all_groups
                 && outage.cause != OutageCause::ServiceDown
@@ -478,8 +552,9 @@ impl OutageLogCheck {
         }
     }
 
-    /// Checks that the true outages are stored, and that the stored ones end, when the driver has
-    /// had the time for that.
+    /// Checks that the log lists each real outage in `expected`, and that the record neither starts
+    /// too late nor ends too early. An outage is only checked once the active driver has had enough
+    /// time without faults to store it.
     pub(crate) fn check_complete(
         &mut self,
         cluster: &Cluster,
@@ -494,7 +569,7 @@ impl OutageLogCheck {
             && now > since.max(period.to) + budgets.recovery
         {
             self.expected.pop_front();
-            let records = self.latest().map(|written| &written.record);
+            let records = self.latest_versions().map(|written| &written.record);
             let mut listed = records
                 .filter(|record| {
                     Period::of(record, now).is_near(period, self.max_shift(period, fault_model))
@@ -502,7 +577,10 @@ impl OutageLogCheck {
                 })
                 .map(|record| (Period::of(record, now), record.outage.at_least));
             let is_exact = self.is_exact(period, fault_model);
-            // A further fault can hit the next holder, which then seems to serve.
+            // With several faults, the next holder can fail just as it gets its lease, so that the
+            // real outage goes on. The driver believes that the partition is served until it
+            // notices that the holder sends no reports. So the recorded outage can end much earlier
+            // than the real one.
             let max_early_end = if self.has_single_cause(period, fault_model) {
                 self.max_shift(period, fault_model)
             } else {
@@ -521,7 +599,9 @@ impl OutageLogCheck {
             } else {
                 continue;
             };
-            if cluster.catalog().contains(group) && !self.is_damaged {
+            // Nothing is demanded for a partition whose table has been dropped since, or if a fault
+            // may have destroyed the outage record.
+            if cluster.catalog().contains(group) && !self.is_log_damaged {
                 return check_failed(
                     Invariant::OutagesRecorded,
                     Some(group),
@@ -533,20 +613,24 @@ impl OutageLogCheck {
         Ok(())
     }
 
-    /// The last stored version of each outage, ascending by number.
-    fn latest(&self) -> impl DoubleEndedIterator<Item = &WrittenOutage> + Clone {
+    /// The last stored version of each outage record, ascending by the number of the outage.
+    fn latest_versions(&self) -> impl DoubleEndedIterator<Item = &WrittenOutage> + Clone {
         self.written.values().filter_map(|versions| versions.last())
     }
 
-    /// Checks that `outages` lists what was written, except the oldest outages above the limit, and
-    /// that none stays open.
+    /// Reads the outage log as `leasehold outages` does, and compares it with the records that the
+    /// drivers have written. The newest `kept_outages` records must all be there, and the driver
+    /// must delete older ones in time. Once all partitions have been served for a while, every
+    /// recorded outage must have an end.
     pub(crate) fn audit(
         &self,
         cluster: &Cluster,
         store: &dyn Metastorage,
         fault_model: &FaultModel,
     ) -> CheckResult {
-        if self.is_damaged {
+        // A fault has deleted or damaged outage records, so the log can't match what the drivers
+        // wrote. See the test `removed_leases_return_after_a_takeover_without_the_outage_log`.
+        if self.is_log_damaged {
             return Ok(());
         }
         let fail = |first: String, second: &str| {
@@ -559,16 +643,21 @@ impl OutageLogCheck {
             .map(|outage| (outage.number, outage))
             .collect();
         let kept = cluster.scenario().limits.kept_outages;
-        let is_settled = |at: ClusterTime| {
+        // Whether the active driver has had enough time without faults after `at` to bring the log
+        // up to date.
+        let has_had_time_since = |at: ClusterTime| {
             fault_model
                 .undisturbed_since()
                 .is_some_and(|since| cluster.now() > since.max(at) + fault_model.budgets.recovery)
         };
-        // Number of newer outages that have ended, and of those that have ended without a fault
-        // since.
+        // The loop goes from the newest outage to the oldest. `newer` is the number of ended
+        // outages that are newer than the current one, and decides whether the current one must
+        // still be in the log. `newer_undisturbed` decides whether it must have been deleted. It
+        // counts only the outages since which the driver has had enough time without faults to
+        // delete old records.
         let mut newer = 0;
         let mut newer_undisturbed = 0;
-        for WrittenOutage { record, at, .. } in self.latest().rev() {
+        for WrittenOutage { record, at, .. } in self.latest_versions().rev() {
             let number = record.outage.number;
             let written = || format!("outage {number} was stored at {}", format_clock(*at));
             let is_open = record.outage.to.is_none();
@@ -587,7 +676,9 @@ impl OutageLogCheck {
                     );
                 }
                 Some(_)
-                    if is_open && cluster.unserved_count() == 0 && is_settled(self.served_at) =>
+                    if is_open
+                        && cluster.unserved_count() == 0
+                        && has_had_time_since(self.served_at) =>
                 {
                     return fail(
                         format!(
@@ -597,6 +688,8 @@ impl OutageLogCheck {
                         &format!("outage {number} has not ended"),
                     );
                 }
+                // The driver does not delete old records after each outage, but only after up to
+                // `PRUNE_EVERY` new ones. So the log is allowed to have that many more than `kept`.
                 Some(_)
                     if !is_open && newer_undisturbed >= kept + kept.min(PRUNE_EVERY as usize) =>
                 {
@@ -609,7 +702,7 @@ impl OutageLogCheck {
             }
             if !is_open {
                 newer += 1;
-                if is_settled(*at) && fault_model.was_undisturbed(*at) {
+                if has_had_time_since(*at) && fault_model.was_undisturbed(*at) {
                     newer_undisturbed += 1;
                 }
             }
@@ -618,7 +711,8 @@ impl OutageLogCheck {
     }
 }
 
-/// Whether a driver that has just become active has found no batch, and no node has a lease either.
+/// Whether no trace of the leases is left: the driver with this index has found no batch in the
+/// store, and no running node has a lease either. Call it when that driver becomes active.
 fn are_all_leases_gone(cluster: &Cluster, driver: usize) -> bool {
     let running = cluster.drivers()[driver].running.as_ref();
     let stored = running.and_then(|driver| driver.placement().stored_leases());
@@ -630,8 +724,8 @@ fn are_all_leases_gone(cluster: &Cluster, driver: usize) -> bool {
         && replicas.all(|(replica, _)| replica.batch().is_empty())
 }
 
-/// For how long a driver can take a partition for served while faults keep the reports of its
-/// holder away.
+/// For how long a driver can wrongly consider a partition served, if faults keep the holder's
+/// reports from reaching it.
 fn max_unnoticed(fault_model: &FaultModel) -> Duration {
     let budgets = &fault_model.budgets;
     budgets.silence + budgets.last_expiry + 2 * budgets.observation

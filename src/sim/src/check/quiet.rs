@@ -1,5 +1,11 @@
-//! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes
-//! nothing without a reason.
+//! Checks how a cluster behaves when it has recovered from all faults.
+//!
+//! Such a cluster is *quiet* (see `FaultModel::quiet_since`). It must renew its leases on time,
+//! finish its drains, and even out the *shares*, which are the numbers of leases that the nodes
+//! hold. Apart from that it must leave things alone: no driver may take over, and no lease may move
+//! without a reason.
+//!
+//! These are the invariants `renewed-in-time`, `drains-end`, `even-shares` and `quiet`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,23 +28,33 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::format_clock;
 
-/// No lease may move for even shares to a node for this time after its crash.
-const DISTRUST: Duration = Duration::from_secs(60);
+/// For this time after the crash of a node, the driver must not move leases to that node merely to
+/// balance the load, because the node could crash again.
+const MOVE_DELAY_AFTER_CRASH: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct QuietCheck {
-    /// Time of the last operation or command.
+    /// The last time at which an operation ran, or the nodes, replicas or tables changed. Each of
+    /// these can be a reason to move leases.
     changed_at: ClusterTime,
-    /// How often each lease has moved since the last operation or command.
+    /// How often the lease of each partition has moved since `changed_at`, while no fault could
+    /// explain it. A high count shows that the driver keeps moving the lease back and forth.
     moves: GroupMap<usize>,
-    /// The last crash of each node that all drivers have seen.
+    /// The time of each node's last crash, by the index of the node. Crashes that some driver may
+    /// not know about are left out.
     crashes: BTreeMap<usize, ClusterTime>,
     moves_checked_at: ClusterTime,
-    /// The last batch whose tables were checked for even shares.
+    /// The batch for which `check_moves` has last checked that the leases of each table are spread
+    /// evenly over the nodes. That check reads all leases, so it is repeated only when they differ
+    /// from this batch.
     even_tables: LeaseBatch,
-    /// How often each node has stopped. Each stop doubles the time until it gets its share again.
+    /// How often each node has stopped, by its index. Each stop doubles the time for which the
+    /// driver waits before it moves leases back to that node.
     stops: BTreeMap<usize, u32>,
-    /// Whether a fault has occurred that drivers may have taken for any number of stops.
+    /// Whether the drivers may have counted more failures of a node than `stops` has, for example
+    /// because a lossy link made the node seem down. Each failure makes a driver wait longer
+    /// before it moves leases back to the node. The checker then does not know that waiting time,
+    /// so it does not demand an even spread of the leases.
     has_unknown_stops: bool,
 }
 
@@ -49,13 +65,15 @@ impl QuietCheck {
         self.on_change(now);
     }
 
-    /// Records that an operation has run, or that a command has taken effect.
+    /// Records that the cluster has a new reason to move leases, because an operation has run, or
+    /// the nodes, replicas or tables have changed.
     pub(crate) fn on_change(&mut self, now: ClusterTime) {
         self.changed_at = now;
         self.moves.clear();
     }
 
-    /// Records the stop of a node. Call it before `fault_model` has seen the event.
+    /// Records that a node has crashed or stopped. Call it before `fault_model` has seen the event,
+    /// because it matters whether the cluster was free of faults before.
     pub(crate) fn on_node_down(&mut self, cluster: &Cluster, name: &str, fault_model: &FaultModel) {
         if let Some(node) = cluster.node(name) {
             *self.stops.entry(node.index).or_default() += 1;
@@ -68,12 +86,15 @@ impl QuietCheck {
                 .get(index)
                 .is_some_and(|node| !node.is_paused)
         };
-        let is_seen = fault_model
+        // A driver must not move leases to a node that has recently crashed, but that can only be
+        // demanded if it has noticed the crash. It can miss the crash while it is paused, or during
+        // another fault.
+        let is_seen_by_all_drivers = fault_model
             .quiet_since()
             .is_some_and(|since| since <= cluster.now())
             && drivers.iter().all(|driver| !driver.mailbox.is_paused());
         if let Some(node) = cluster.node(name).filter(|node| {
-            is_seen
+            is_seen_by_all_drivers
                 && was_working(node.index)
                 && node.leaving_since.is_none()
                 && cluster.is_member(node.index)
@@ -82,6 +103,8 @@ impl QuietCheck {
         }
     }
 
+    /// Forgets the crashes of nodes, because a driver that has just started does not know about
+    /// them.
     pub(crate) fn on_driver_up(&mut self) {
         self.crashes.clear();
     }
@@ -104,7 +127,9 @@ impl QuietCheck {
         }
     }
 
-    /// Checks that a renewal is sent at the first tick after half of the lease interval.
+    /// Checks that the driver sends a renewal to the store no later than at the first tick after
+    /// half of the lease interval has passed. The check applies only if the cluster has recovered
+    /// from all faults, and only to writes that change nothing but the common expiration.
     pub(crate) fn on_write(
         &self,
         cluster: &Cluster,
@@ -113,7 +138,9 @@ impl QuietCheck {
         fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
-        // The store refuses the write of a driver that was replaced while it was paused.
+        // A driver that was replaced during a pause sends its overdue renewal when it continues.
+        // That is harmless, because the store refuses the write. See the scenario
+        // `replaced-driver-renews-late`.
         if call.driver != fault_model.active {
             return Ok(());
         }
@@ -129,6 +156,7 @@ impl QuietCheck {
         }
         counts.count(Invariant::RenewedInTime);
         let left = old.common_expiration().time() - write.time.time();
+        // If the driver's clock can jump or drift, the renewal can slip to the following tick.
         let ticks = 1 + u32::from(
             cluster
                 .scenario()
@@ -148,7 +176,8 @@ impl QuietCheck {
         )
     }
 
-    /// Checks the leases that a driver has denied in order to move them.
+    /// Checks that the driver has a reason for each lease that it stops renewing in a stored batch,
+    /// which is the first visible step of a move.
     pub(crate) fn on_stored(
         &mut self,
         cluster: &Cluster,
@@ -159,10 +188,14 @@ impl QuietCheck {
     ) -> CheckResult {
         let now = cluster.now();
         let scenario = cluster.scenario();
+        // Only batches that change a lease can start a move. And if the driver balances by load,
+        // the clients' requests can justify a move at any time, so moves are not checked at all.
         if update.changes.is_empty() || scenario.balance.by == BalancePolicy::Load {
             return Ok(());
         }
-        // A move is planned before its successor prepares.
+        // The driver decides on a move first, and stores it only when the successor is ready. So a
+        // justified move can be stored up to `planning` after the cluster has recovered or last
+        // changed.
         let planning = fault_model.budgets.grant;
         let since = fault_model
             .quiet_since()
@@ -182,11 +215,14 @@ impl QuietCheck {
         let up = ids.iter().copied().map(share);
         let are_even = up.clone().max() <= up.min().map(|lowest| lowest + 1);
         let lease_interval = fault_model.timings.lease_interval;
-        let is_settled = quiet_since.is_some_and(|since| now - since > lease_interval);
+        let is_quiet_for_a_lease = quiet_since.is_some_and(|since| now - since > lease_interval);
         for change in update.changes.iter() {
             let (Some(old), Some(new)) = (&change.old, &change.new) else {
                 continue;
             };
+            // Only leases that the driver stops renewing with this batch need a reason. The driver
+            // has one if the holder has asked it to stop, or if the holder has been drained at any
+            // time in this run.
             if !old.prolongable
                 || new.prolongable
                 || log.is_stop_requested(old)
@@ -203,8 +239,12 @@ impl QuietCheck {
                 .proposed_candidate
                 .as_ref()
                 .and_then(|name| cluster.node(name));
+            // The driver must not prepare a move to a node that has crashed recently. This rule
+            // also applies while the cluster is still recovering from that crash.
             let crash = successor.and_then(|node| self.crashes.get(&node.index));
-            if let Some((node, at)) = successor.zip(crash).filter(|(_, at)| now < **at + DISTRUST)
+            if let Some((node, at)) = successor
+                .zip(crash)
+                .filter(|(_, at)| now < **at + MOVE_DELAY_AFTER_CRASH)
                 && node
                     .id()
                     .is_some_and(|id| log.ready_after(old).any(|successor| successor == id))
@@ -222,7 +262,9 @@ impl QuietCheck {
             };
             let why = if scenario.balance.by == BalancePolicy::Off {
                 "although balancing is off"
-            } else if are_even && is_settled && is_table_even(&update.batch, new.group.into(), &ids)
+            } else if are_even
+                && is_quiet_for_a_lease
+                && is_table_even(&update.batch, new.group.into(), &ids)
             {
                 "although the shares are even"
             } else if *moves > cluster.nodes().len() {
@@ -239,8 +281,9 @@ impl QuietCheck {
         Ok(())
     }
 
-    /// Checks that a draining or stopping node serves only groups that no other node can take, and
-    /// that shares become even.
+    /// Checks that the moves which are due have happened, once the cluster has had enough time
+    /// without faults. A draining or stopping node may then only serve partitions that no other
+    /// node can take, and the leases must be spread evenly over the nodes.
     pub(crate) fn check_moves(
         &mut self,
         cluster: &Cluster,
@@ -255,13 +298,16 @@ impl QuietCheck {
         }
         self.moves_checked_at = now;
         self.has_unknown_stops |= fault_model.faults.has_old_release;
-        // A node of an older release never gets ready, which only a time-out shows.
+        // `wave` is the time that one wave of moves is allowed to take. It is longer if a node has
+        // an old version of the protocol, because that node never answers Prepare with Ready, and
+        // the driver has to wait for a time-out.
         let wave = if fault_model.faults.has_old_release {
             budgets.slow_recovery
         } else {
             budgets.recovery
         };
-        // Another wave may have begun just before.
+        // One wave is added, because the moves may have to wait for a wave of other moves that had
+        // just begun.
         let waves = 1 + cluster
             .group_count()
             .div_ceil(cluster.scenario().limits.wave_moves as u64);
@@ -285,6 +331,8 @@ impl QuietCheck {
             .chain(stopping.map(|node| node.name.clone()))
         {
             counts.count(Invariant::DrainsEnd);
+            // A paused node still has its leases in memory, but serves nothing, so its drain is not
+            // late. See the scenario `frozen-during-drain`.
             let replica = cluster
                 .node(&name)
                 .filter(|node| !node.is_paused())
@@ -309,17 +357,23 @@ impl QuietCheck {
             }
         }
         let scenario = cluster.scenario();
+        // The driver waits before it moves leases back to a node that has stopped, and each further
+        // stop doubles that wait.
         let stops = self.stops.values().max().map_or(0, |stops| *stops.min(&16));
-        let distrust = DISTRUST.max(2 * fault_model.timings.lease_interval) / 2 * (1 << stops);
+        let move_delay =
+            MOVE_DELAY_AFTER_CRASH.max(2 * fault_model.timings.lease_interval) / 2 * (1 << stops);
+        // An even spread of the leases is only demanded if nothing can prevent it. Each node must
+        // have a replica of every partition, which is not certain if the scenario starts from an
+        // existing cluster. The store must answer faster than `max_latency`, above which the driver
+        // stops balancing. And the timings must leave enough time to prepare a successor.
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()
             && budgets.request < scenario.balance.max_latency
             && budgets.handover < budgets.grant;
-        let Some(stored) = cluster
-            .watched_batch()
-            .filter(|_| can_be_even && !self.has_unknown_stops && now > since + budget + distrust)
-        else {
+        let Some(stored) = cluster.watched_batch().filter(|_| {
+            can_be_even && !self.has_unknown_stops && now > since + budget + move_delay
+        }) else {
             return Ok(());
         };
         counts.count(Invariant::EvenShares);
@@ -377,7 +431,8 @@ fn not_quiet(since: ClusterTime, lease: Option<&Lease>, what: String) -> CheckRe
     )
 }
 
-/// Whether the shares of these nodes in a table differ by at most two leases, or by a quarter.
+/// Whether the leases of a table are spread evenly over these nodes. The highest and the lowest
+/// number of leases may differ by two, or by a quarter of the lowest number if that is more.
 fn is_table_even(batch: &LeaseBatch, table: ObjectId, nodes: &[NodeId]) -> bool {
     let mut shares: BTreeMap<_, _> = nodes.iter().map(|id| (*id, 0_usize)).collect();
     for row in batch

@@ -1,7 +1,10 @@
-//! [`ReplicaCheck`]: the replicas are on the nodes that run.
+//! Checks that the replicas of the partitions are placed on the right nodes (the invariant
+//! `replicas-kept`).
 //!
-//! The check of availability takes the replicas from the record. This one checks the record against
-//! the processes.
+//! Only a node with a replica can get a lease, so the check of availability accepts an outage if
+//! all replicas in the cluster record are down. A driver that left replicas on dead nodes would
+//! pass that check. This module therefore compares the cluster record with the nodes that really
+//! run. `downtime.rs` checks the exact time at which a dead node is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,19 +27,23 @@ use crate::transcript::format_clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaCheck {
-    /// Since when no operation has run, and no fault has begun, lasted or ended.
+    /// Since when the cluster has been left alone: no operation has run, no fault has begun or
+    /// ended, and no fault has hindered the active driver.
     unchanged_since: ClusterTime,
+    /// The faults at the last check, to notice when they change.
     faults: Faults,
-    /// The last start of a driver, or the end of the last fault. A driver may not know of an
-    /// earlier stop of a node.
+    /// The time from which drivers can be expected to receive a node's announcement of its planned
+    /// stop. It is the last start of a driver, or the end of the last fault that has a duration,
+    /// whichever is later.
     connected_since: ClusterTime,
     checked_at: ClusterTime,
     pub downtimes: DowntimeCheck,
     has_lost_writes: bool,
-    /// The last record that a driver has stored.
+    /// The last cluster record that a driver has stored.
     pub stored: Option<Arc<Catalog>>,
-    /// The last record whose replicas were compared with the availability zones.
-    spread: Option<Arc<Catalog>>,
+    /// The last cluster record that `check_spread` has looked at, so that it checks each one only
+    /// once.
+    spread_checked_for: Option<Arc<Catalog>>,
 }
 
 impl ReplicaCheck {
@@ -56,7 +63,9 @@ impl ReplicaCheck {
         self.has_lost_writes = true;
     }
 
-    /// Checks the nodes that a stored record replaces or forgets.
+    /// Checks a cluster record that a driver has just stored. It must not mark a node as `Replaced`
+    /// (its replicas move away) or as `Forgotten` before the node has been down for long enough. It
+    /// also must not mark a node as `Removed` or `Forgotten` while the node has a stored lease.
     pub(crate) fn on_record(
         &mut self,
         cluster: &Cluster,
@@ -65,7 +74,9 @@ impl ReplicaCheck {
         fault_model: &FaultModel,
     ) -> CheckResult {
         let old = self.stored.replace(new.clone());
-        // After a restore, the driver's own record is another one than the last that was stored.
+        // The new cluster record is compared with the one from which the driver has derived it.
+        // Normally that is the last stored one. After the store has lost writes it can be another,
+        // so the driver's own copy is used. See the scenario `moved-replicas-after-restore`.
         let own = cluster.drivers()[driver]
             .running
             .as_ref()
@@ -74,6 +85,9 @@ impl ReplicaCheck {
         let old = own.or(old.as_ref()).unwrap_or(cluster.catalog());
         self.downtimes.update(cluster, fault_model);
         self.downtimes.on_record(cluster, old, new)?;
+        // The rest checks that a node with a stored lease is not removed or forgotten. That is
+        // skipped once the store has lost writes, because a restore can bring back leases of a node
+        // that has rightly been removed since. See the scenario `moved-replicas-after-restore`.
         let Some(stored) = cluster.watched_batch().filter(|_| !self.has_lost_writes) else {
             return Ok(());
         };
@@ -93,19 +107,21 @@ impl ReplicaCheck {
         Ok(())
     }
 
-    /// Checks that each group has all its replicas, on members in as many availability zones as
-    /// possible. Only the replicas of an imported cluster may be elsewhere.
+    /// Checks that each partition has the full number of replicas, all on members of the cluster,
+    /// and in as many availability zones as possible. Replicas that were imported from an existing
+    /// cluster are exempt. Nothing is checked if the cluster has no availability zones and all
+    /// replicas are placed by hash.
     fn check_spread(&mut self, cluster: &Cluster) -> CheckResult {
         let scenario = cluster.scenario();
         let catalog = cluster.catalog();
-        let checked = self.spread.replace(catalog.clone());
+        let checked = self.spread_checked_for.replace(catalog.clone());
         if (scenario.availability_zones.is_empty() && catalog.record().pinned.is_empty())
             || !scenario.rules().spreads_replicas
             || checked.is_some_and(|checked| Arc::ptr_eq(&checked, catalog))
         {
             return Ok(());
         }
-        // A node without a zone is a zone of its own.
+        // A node without an availability zone counts as a zone of its own.
         let zone_of = |node: &NodeName| scenario.availability_zone_of(node).ok_or(node.clone());
         let zones: BTreeMap<_, _> = catalog
             .nodes()
@@ -155,6 +171,10 @@ impl ReplicaCheck {
         Ok(())
     }
 
+    /// Checks the placement of the replicas, at most once per tick. After the cluster has had the
+    /// time to recover from all faults, each working node must have replicas. A node must have lost
+    /// its replicas if it has been down for longer than the setting `replace-after`, or if its
+    /// planned stop has left a partition without a running replica.
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
@@ -212,8 +232,10 @@ impl ReplicaCheck {
                 .leaving_since
                 .is_some_and(|at| at > self.connected_since + budgets.slow_recovery);
             let what = match cluster.catalog().nodes().binary_search(&node.name).is_ok() {
-                // A node that has missed the end of a generation replaces its connection with the
-                // time-out of that generation.
+                // The checker demands replicas for a running node only if the nodes' reports have
+                // been reaching the driver for a while. For example, a node that has missed the
+                // start of a new generation can take long to reconnect, because it still uses the
+                // time-out of the old generation.
                 false if works(node) && fault_model.were_reports_reliable(now) => {
                     "runs, and has no replicas"
                 }

@@ -1,5 +1,8 @@
-//! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the
-//! nodes serve.
+//! Checks the number of served partitions that the active driver shows in its status.
+//!
+//! The driver adds this number up from the reports of the nodes, so it is always a little out of
+//! date. The checker periodically compares it with the number of partitions that the simulated
+//! nodes really serve, and allows for that delay.
 
 use std::time::Duration;
 
@@ -13,20 +16,22 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::transcript::format_clock;
 
-/// Checks the invariant `served-counted`. All times are true time.
+/// Checks the invariant `served-counted`. All times are on the simulator's own clock.
 #[derive(Debug, Default)]
 pub(crate) struct ServedCountCheck {
+    /// The number of partitions that were really served at the last check.
     served: u64,
-    /// When a partition has last got or lost its server.
+    /// When a node last began or ceased to serve a partition.
     changed_at: ClusterTime,
-    /// When a process has last started or stopped.
+    /// When a node last started or stopped, or a driver last started.
     restarted_at: ClusterTime,
-    /// When the count was last acceptable. A lease can expire on the clock of the driver a little
-    /// earlier than on its holder's.
+    /// When the number of served partitions that the driver reports was last found acceptable, or
+    /// was exempt from the check. A wrong number is a violation only if it stays wrong for longer
+    /// than `Budgets::observation` after this.
     agreed_at: ClusterTime,
     /// For how long the machine of the active driver had been frozen in total, at the last check.
     frozen_for: Duration,
-    /// When that time has last changed.
+    /// When the check last saw `frozen_for` change, which is about when the last freeze ended.
     frozen_at: Option<ClusterTime>,
 }
 
@@ -41,8 +46,10 @@ impl ServedCountCheck {
         }
     }
 
-    /// Without faults, the count must be exact as soon as the reports have arrived. With faults it
-    /// may be lower, but it must not be higher for longer than the reported leases last.
+    /// Compares the number of served partitions that the active driver reports with the real
+    /// number. Without faults, the two must be equal once the nodes' reports have arrived. With
+    /// faults, a number that is too low is accepted. A number that is too high is accepted only
+    /// until the leases that the nodes last reported have expired.
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
@@ -71,8 +78,10 @@ impl ServedCountCheck {
         else {
             return Ok(());
         };
-        // A paused node runs for a moment to announce its stop, and that report counts like any
-        // other.
+        // If the scenario stops a paused node, the node runs for a moment to send a last report,
+        // which announces its stop. The driver then counts the leases in that report as served,
+        // although the node is paused again. So the driver gets as much time to correct its number
+        // as if the node had just ceased to serve.
         let announced_at = cluster
             .nodes()
             .iter()
@@ -82,27 +91,32 @@ impl ServedCountCheck {
         self.changed_at = self
             .changed_at
             .max(announced_at.unwrap_or(ClusterTime::ZERO));
-        let is_exact = fault_model.undisturbed_since().is_some_and(|since| {
+        let must_be_exact = fault_model.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });
-        // A driver can't tell a freeze from a step of its wall clock. So the reports from before a
-        // freeze count until new ones arrive, or until the driver detects that their nodes are
-        // down.
+        // After its machine was frozen, a driver does not know that time has passed, so the nodes'
+        // reports from before the freeze still look recent to it. The checker lets it count the
+        // partitions in these reports for as long as it takes to detect that a node is down. See
+        // the scenario `node-crashes-as-freeze-ends`.
         let may_have_old_reports = self
             .frozen_at
             .is_some_and(|at| now <= at + budgets.detection);
-        if !is_exact && (now <= self.changed_at + budgets.last_expiry || may_have_old_reports) {
+        if !must_be_exact && (now <= self.changed_at + budgets.last_expiry || may_have_old_reports)
+        {
             return Ok(());
         }
         counts.count(Invariant::ServedCounted);
         let time = driver.cluster_time(process.clocks(now).wall_clock);
         let reported = driver.served_count(time.floor_millis());
         if reported == served
-            || (reported < served && !is_exact)
+            || (reported < served && !must_be_exact)
             || (reported > served && has_leases_of_dropped_tables(cluster))
         {
             return Ok(());
         }
+        // The driver's number of served partitions is wrong. That is normal for a short time, for
+        // example because a lease can expire on the driver's clock a little earlier than on its
+        // holder's. The test `late_renewal_of_one_node_ends_its_outage` reaches this.
         self.agreed_at = agreed_at;
         if now <= agreed_at + budgets.observation {
             return Ok(());
@@ -119,8 +133,9 @@ impl ServedCountCheck {
     }
 }
 
-/// Whether a node has a lease of a dropped table. Nodes don't know the tables, so they count it
-/// until it expires.
+/// Whether any node still has a lease of a dropped table. Nodes don't know which tables exist, so
+/// they report such a lease as served until it expires. The driver then rightly reports more served
+/// partitions than the checker counts.
 fn has_leases_of_dropped_tables(cluster: &Cluster) -> bool {
     let mut replicas = cluster
         .nodes()

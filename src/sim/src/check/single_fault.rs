@@ -1,9 +1,12 @@
-//! [`SingleFaultCheck`]: a fault that is alone in a healthy cluster has tighter limits than those
-//! of `fault_table.rs`.
+//! Applies stricter limits to a fault that happens alone in a healthy cluster.
+//!
+//! The budgets in `fault_table.rs` cover the worst case of each kind of fault. For example, they
+//! let any pause of the driver interrupt all partitions, however short it is. [`SingleFaultCheck`]
+//! demands more in two cases:
 //!
 //! | fault | limit |
 //! |---|---|
-//! | a small one, within the [`Tolerances`] of the timings in force | no interruption, no takeover, and no node counts as down |
+//! | a small one, within the [`Tolerances`] of the current timings | no interruption, no takeover, and no node counts as down |
 //! | the crash of the node that leads the store, in `ignite-3` | the partitions of the other nodes wait only for the election |
 
 use std::time::Duration;
@@ -21,13 +24,16 @@ use crate::cluster::event::ClusterEvent;
 use crate::cluster::serving::ServingStart;
 use crate::transcript::format_clock;
 
-/// All times are true time.
+/// Checks that a single small fault in a healthy cluster does no harm, and that an election in the
+/// model `ignite-3` ends in time. All times are on the simulator's exact clock.
 #[derive(Debug, Default)]
 pub(crate) struct SingleFaultCheck {
-    /// The last fault, unless something else has happened since.
+    /// The last fault, if it happened alone and has a stricter limit than its usual budget. It is
+    /// reset to `None` as soon as anything else happens.
     fault: Option<SingleFault>,
-    /// When something else has last happened: another operation, or a change of the nodes or the
-    /// settings.
+    /// The time of the last large or overlapping fault, or of the last change of the nodes or the
+    /// settings. A small fault only gets the stricter limit if it comes at least two lease
+    /// intervals later.
     changed_at: ClusterTime,
 }
 
@@ -35,16 +41,21 @@ pub(crate) struct SingleFaultCheck {
 struct SingleFault {
     operation: Operation,
     from: ClusterTime,
-    /// From this time on, it has no effect.
+    /// After this time, the fault can have no more effect, and `limit` is not checked.
     until: ClusterTime,
     limit: Limit,
 }
 
+/// What the cluster must achieve after a single fault.
 #[derive(Clone, Copy, Debug)]
 enum Limit {
-    /// This number of nodes must stay up.
+    /// The fault is small, so it must cause no interruption and no takeover. `nodes` is the number
+    /// of nodes that were running when the fault began, and no driver may consider fewer nodes to
+    /// be up.
     NoInterruption { nodes: usize },
-    /// If the crash has hit the leader of the store, `leader` is the index of its node.
+    /// A process has crashed in the model `ignite-3`, in which the store runs on the nodes. If the
+    /// crash has hit the store's leader, `leader` is the index of the leader's node. The store must
+    /// then elect a new leader, and the other nodes must serve again by `over_at`.
     Election {
         leader: Option<usize>,
         over_at: ClusterTime,
@@ -52,7 +63,9 @@ enum Limit {
 }
 
 impl SingleFaultCheck {
-    /// Call it before `fault_model` has seen the event.
+    /// Checks an event against the limit of the current fault. Call it before `fault_model` has
+    /// seen the event, because the check needs to know whether the cluster was healthy before a new
+    /// fault.
     pub(crate) fn on_cluster_event(
         &mut self,
         cluster: &Cluster,
@@ -73,8 +86,11 @@ impl SingleFaultCheck {
             ClusterEvent::Healed
             | ClusterEvent::SettingsChanged(_)
             | ClusterEvent::MemberState(..) => self.on_change(now),
+            // If a process starts or stops, the current fault is not alone any more, so its
+            // stricter limit is dropped. The exception is a crash whose election is being checked,
+            // because the crash itself causes these events.
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_)
-                if !self.is_crash() =>
+                if !self.is_checking_election() =>
             {
                 self.on_change(now);
             }
@@ -86,7 +102,7 @@ impl SingleFaultCheck {
         }
     }
 
-    fn is_crash(&self) -> bool {
+    fn is_checking_election(&self) -> bool {
         self.fault
             .as_ref()
             .is_some_and(|fault| matches!(fault.limit, Limit::Election { .. }))
@@ -99,11 +115,15 @@ impl SingleFaultCheck {
 
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation, fault_model: &FaultModel) {
         let now = cluster.now();
-        // It has the settings of the cluster record.
+        // Unlike `first_scenario()`, this has the current timings, which `scale-timings` may have
+        // changed.
         let scenario = cluster.scenario();
         let lease = scenario.timings.lease_interval;
+        // The new fault is alone if the cluster is healthy. After a previous small fault, the
+        // cluster is healthy as soon as that fault has no more effect. After a previous crash, it
+        // does not count as healthy yet.
         let is_alone = match &self.fault {
-            Some(previous) => now > previous.until && !self.is_crash(),
+            Some(previous) => now > previous.until && !self.is_checking_election(),
             None => self.is_healthy(cluster, fault_model),
         };
         let has_crash = matches!(
@@ -139,8 +159,9 @@ impl SingleFaultCheck {
         });
     }
 
-    /// Whether all processes work with the same timings, and earlier faults have no effect any
-    /// more.
+    /// Whether the cluster has its full margin for a new fault: all processes work and use the same
+    /// timings, and earlier faults have no effect any more. This is never true in a scenario with
+    /// faults of clocks, because a wrong clock can use up the margin.
     fn is_healthy(&self, cluster: &Cluster, fault_model: &FaultModel) -> bool {
         let now = cluster.now();
         let faults = &fault_model.faults;
@@ -200,7 +221,8 @@ impl SingleFault {
         check_failed(Invariant::Quiet, None, self.describe(), consequence)
     }
 
-    /// Checks an outage that ends now.
+    /// Checks an outage that ends now against the limit of this fault. Planned moves and outages
+    /// that started before the fault are ignored.
     fn check_outage(&self, now: ClusterTime, start: &ServingStart) -> CheckResult {
         let since = now - start.unserved_for;
         let Some(server) = start
@@ -211,6 +233,9 @@ impl SingleFault {
         };
         let is_allowed = match self.limit {
             Limit::NoInterruption { .. } => false,
+            // The limit applies only if the crash has hit the store's leader, and only to the
+            // partitions of the other nodes. Those of the crashed node have to wait until their
+            // leases expire.
             Limit::Election { leader, over_at } => {
                 now <= over_at || leader.is_none_or(|leader| leader == usize::from(server.node))
             }

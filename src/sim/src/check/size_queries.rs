@@ -1,7 +1,10 @@
-//! Checks the answers of `sizes` against the checker's own list of batches.
+//! Checks the answers of the command `sizes` against the checker's own list of batches.
+//! `history.rs` calls this during each audit of the store.
 //!
-//! The store has single rows, packs and merged buckets, and adds them up step by step. The sums
-//! here are taken directly from the list, by the definitions of the fields.
+//! The store keeps size records in three forms. A new one has a key of its own. Older ones are
+//! *packed* into one value without loss, and the oldest ones are *merged* into buckets that keep
+//! only their sums. `sizes` has to add up all three forms. This module computes the same figures in
+//! the simplest way, directly from the list of batches.
 
 use std::time::Duration;
 
@@ -16,23 +19,29 @@ use crate::check::batch_log::{LoggedBatch, compare};
 use crate::check::violation::{CheckFailure, CheckResult, Invariant, check_failed};
 use crate::transcript::format_clock;
 
-/// Number of buckets or pages into which a query divides its range.
+/// The checker asks `sizes` for sums over about this many time intervals, and reads the size
+/// records in about this many pages. With more than one, it also finds mistakes at the boundaries
+/// between intervals or pages.
 const PARTS: usize = 5;
 
-/// What faults have done to the size records.
-pub(crate) struct Damage {
-    /// Whether a fault has damaged any value.
+/// What the command `sizes` is allowed to report about damaged size records, and what it has to
+/// report.
+pub(crate) struct SizeRecordDamage {
+    /// Whether a fault has damaged any stored value. If not, `sizes` must not report damage.
     pub is_possible: bool,
-    /// The times of batches whose size records are damaged, and were not deleted afterwards.
+    /// The times of the batches whose size records are certainly damaged and still stored. `sizes`
+    /// must report all of them.
     pub certain: Vec<ClusterTime>,
 }
 
-/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an
-/// intact size record, ascending by time. Returns how many of them are merged.
+/// Queries the size records and their sums, first for the whole run and then for a part of it, and
+/// compares the answers with `batches`. `batches` must contain all batches whose size record no
+/// fault has deleted or damaged, ordered by time. Returns how many of the oldest size records the
+/// store has replaced by sums.
 pub(crate) fn check(
     store: &dyn Metastorage,
     batches: &[&LoggedBatch],
-    damage: &Damage,
+    damage: &SizeRecordDamage,
 ) -> Result<usize, CheckFailure> {
     let report = SizeReport::read(
         store,
@@ -47,13 +56,14 @@ pub(crate) fn check(
         .merged
         .map_or(0, |range| range.batches as usize)
         .min(batches.len());
-    let single = &batches[merged..];
-    check_rows(&read_in_pages(store, single.len() / PARTS + 1)?, single)?;
-    // A range must not begin among merged rows, because those can't be divided.
-    if let [first, .., last] = single[..single.len() * 3 / 4] {
+    let unmerged = &batches[merged..];
+    check_size_records(&read_in_pages(store, unmerged.len() / PARTS + 1)?, unmerged)?;
+    // Repeats the queries for a part of the run. That part leaves out the oldest size records, of
+    // which the store keeps only sums, because a query can't divide such a sum.
+    if let [first, .., last] = unmerged[..unmerged.len() * 3 / 4] {
         let since = first.time + MILLISECOND + ((last.time - first.time) / 8).floor_millis();
         let until = last.time.max(since);
-        let part = between(single, since, until);
+        let part = between(unmerged, since, until);
         let width = BucketWidth::Fixed(
             Duration::from_secs(1) + ((until - since) / PARTS as u32).floor_millis(),
         );
@@ -61,7 +71,7 @@ pub(crate) fn check(
             &SizeReport::read(store, since, Some(until), width).map_err(unreadable)?,
             part,
         )?;
-        check_rows(
+        check_size_records(
             &sizes::read(store, since, Some(until), None).map_err(unreadable)?,
             part,
         )?;
@@ -69,9 +79,10 @@ pub(crate) fn check(
     Ok(merged)
 }
 
-/// Checks that a report of all time covers each size record that is certainly damaged, and names
-/// no damage if no fault has caused any.
-fn check_damage(report: &SizeReport, damage: &Damage) -> CheckResult {
+/// A report of `sizes` names a time range in which size records are damaged. Checks that this range
+/// includes each size record that is certainly damaged, and that there is no such range if no fault
+/// has damaged anything. `report` must cover the whole run.
+fn check_damage(report: &SizeReport, damage: &SizeRecordDamage) -> CheckResult {
     if report.damaged.is_some() && !damage.is_possible {
         return check_failed(
             Invariant::ExactSizes,
@@ -80,6 +91,8 @@ fn check_damage(report: &SizeReport, damage: &Damage) -> CheckResult {
             "`sizes` reports damaged size records".to_owned(),
         );
     }
+    // A fault has damaged the size records of these batches, so the report must say that its sums
+    // lack them. The scenario `damaged-size-record` reaches this.
     for time in &damage.certain {
         if !report
             .damaged
@@ -116,27 +129,32 @@ fn between<'a>(
     &later[..later.partition_point(|batch| batch.time < until)]
 }
 
-fn check_rows(rows: &[SizeRecord], batches: &[&LoggedBatch]) -> CheckResult {
+fn check_size_records(rows: &[SizeRecord], batches: &[&LoggedBatch]) -> CheckResult {
     check_fields("rows", batches, &json!(batches.len()), &json!(rows.len()))?;
-    for (row, batch) in rows.iter().zip(batches) {
-        compare(batch.revision, "revision", batch.revision, row.revision)?;
+    for (size_record, batch) in rows.iter().zip(batches) {
+        compare(
+            batch.revision,
+            "revision",
+            batch.revision,
+            size_record.revision,
+        )?;
         compare(
             batch.revision,
             "time",
             batch.time.millis(),
-            row.time.millis(),
+            size_record.time.millis(),
         )?;
         compare(
             batch.revision,
             "stored_bytes",
             batch.stored_bytes,
-            row.stored_bytes,
+            size_record.stored_bytes,
         )?;
         compare(
             batch.revision,
             "naive_bytes",
             batch.naive_bytes,
-            row.naive_bytes,
+            size_record.naive_bytes,
         )?;
     }
     Ok(())
@@ -241,8 +259,9 @@ fn form_of(batch: &LoggedBatch) -> &'static str {
     }
 }
 
-/// The size of all batches in one format. Those that were not stored in it are assumed to save as
-/// much as the others.
+/// The total size that `sizes` must show for these batches in the format `form`. For batches that
+/// were stored in another way, it is estimated: they are assumed to shrink by the same factor,
+/// compared with `naive`, as those that were stored in this format.
 fn size_in_form(batches: &[&LoggedBatch], form: &str) -> Value {
     let stored = select(batches, |batch| form_of(batch) == form);
     let bytes = u128::from(sum(&stored, |batch| {
@@ -253,6 +272,9 @@ fn size_in_form(batches: &[&LoggedBatch], form: &str) -> Value {
     json!({ "bytes": total, "is_estimate": total.is_some() && stored.len() < batches.len() })
 }
 
+/// The field `bytes_by_purpose` that `sizes` must show for these batches: how many of the stored
+/// bytes were written for renewals, snapshots, changes of holders, new or dropped tables, and
+/// bookkeeping such as heartbeats.
 fn bytes_by_purpose(batches: &[&LoggedBatch]) -> Value {
     let mut renewals = 0;
     let mut snapshots = 0;
@@ -298,7 +320,8 @@ fn ratio(dividend: u64, divisor: u64) -> Option<f64> {
     (divisor > 0).then(|| dividend as f64 / divisor as f64)
 }
 
-/// Checks that `shown` has each field of `expected`, with the same value.
+/// Checks that `shown`, a JSON value from the command `sizes`, has each field of `expected` with
+/// the same value. Further fields in `shown` are ignored.
 fn check_fields(
     name: &str,
     batches: &[&LoggedBatch],

@@ -1,5 +1,14 @@
-//! [`StoreModel`]: checks each stored batch against the previous one and against the driver's
-//! request, and the leases that drivers send to nodes against the stored ones.
+//! The checker's model of the stored leases. [`StoreModel`] knows which batch the store must
+//! contain, and checks each new batch against the previous one and against the driver's request. It
+//! also checks that the leases which nodes receive are the stored ones.
+//!
+//! A write passes through the model in three steps: `on_request` before the store executes it,
+//! `on_reply` afterwards, and `on_stored` when the store's watch delivers the batch. The last step
+//! checks each changed lease with `transitions.rs`.
+//!
+//! A crash of the store may only lose writes that were not acknowledged, and the model undoes these
+//! exactly. After a restore, or after keys were deleted or damaged, the model instead starts again
+//! from what is left in the store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -30,48 +39,68 @@ use crate::check::violation::{
 use crate::cluster::Cluster;
 use crate::cluster::event::WatchedBatch;
 
-/// Average number of leases checked per write. A batch with more than [`MAX_EXHAUSTIVE_LEASES`] is
-/// checked completely at writes 1, 2, 4, 8 and so on, and at regular intervals that give this
-/// average.
+/// Limits the cost of checking large batches. A batch with more than [`MAX_EXHAUSTIVE_LEASES`] has
+/// all its leases checked only once in every `leases / LEASES_PER_WRITE` writes, and at writes 1,
+/// 2, 4, 8 and so on. On average, that costs about this many leases per write.
 const LEASES_PER_WRITE: u64 = 32;
 
-/// Number of earlier batches kept even if no crash can bring them back. Drivers may still send
-/// their leases to nodes.
+/// How many old batches `StoreModel` keeps even if no crash of the store can undo them any more. A
+/// node can receive the leases of an old batch late, and the checker needs that batch to verify
+/// them.
 const MAX_DURABLE_BATCHES: usize = 256;
 
 /// If a batch has more than [`MAX_EXHAUSTIVE_LEASES`], the leases that nodes receive are checked
 /// only at revisions divisible by this number.
 const REVISION_INTERVAL: Revision = 16;
 
-/// The leases that the store must contain, and the history of each group.
+/// The leases that the store must contain, and the previous leases of each partition.
 #[derive(Debug, Default)]
 pub(crate) struct StoreModel {
-    /// The largest maximum skew that may be in force.
+    /// The largest maximum skew that any driver can currently be using. While the setting is being
+    /// changed, this is the larger of the old and the new value.
     pub longest_skew: Duration,
     latest: StoredBatch,
     /// The batches before the latest, oldest first.
-    earlier: VecDeque<StoredBatch>,
+    previous_batches: VecDeque<StoredBatch>,
     history: GroupMap<GroupHistory>,
     /// The driver's write that the store is executing.
     pending_write: Option<DriverWrite>,
-    /// Revision of the epoch before the pending write.
+    /// The revision of the epoch key just before the store executes `pending_write`. The write
+    /// must name this epoch.
     epoch: Revision,
-    /// The stored log after a write that was not a driver's, until the watch delivers it.
+    /// The leases that the fault `concurrent-write` has just stored in place of a driver. They are
+    /// kept until the store's watch delivers that batch, and are then compared with it.
     concurrent_write: Option<DeltaLog>,
+    /// The number of batches that drivers have stored. In a large cluster, only every n-th batch
+    /// has all its leases checked, and this counter picks those batches.
     writes: u64,
-    /// Batches with a time up to this one may be lost.
+    /// A batch with a timestamp up to this time may have been lost in a restore, or by the
+    /// deletion or damage of keys. Zero if no such fault has occurred.
     lost_until: ClusterTime,
-    /// Whether a crash may undo a deletion of keys, or keys are missing.
-    is_incomplete: bool,
-    /// Whether the store was restored to a state with missing keys. Only the next write shows
-    /// which batch that is.
+    /// Whether a fault has possibly deleted or damaged the stored snapshot or one of its deltas.
+    /// The checker then reads the store again before each write of a batch, until the leases can
+    /// be read after such a write.
+    may_lack_keys: bool,
+    /// Whether `latest` is possibly not the store's latest batch. That happens if a restore has
+    /// brought back damaged leases, which the checker can't read. It then takes `latest` from the
+    /// next write that the store accepts, which names the batch that it continues.
     is_latest_unknown: bool,
-    /// The last delta that was stored while keys were missing, as its driver wrote it. The watch
-    /// may fail to read it.
-    unread: Option<StoredBatch>,
-    /// For each driver, the newest batch that it has sent to the store: the true time of sending,
-    /// and the time in the batch.
-    sent: BTreeMap<usize, (ClusterTime, HybridTimestamp, LeaseBatch)>,
+    /// The last batch that a driver has stored as a delta while other keys of the leases were
+    /// missing or damaged. It is taken from the driver's request, because it can't be read back
+    /// from the store.
+    unreadable_batch: Option<StoredBatch>,
+    /// For each driver, the newest of its batches that has reached the store, whether it was
+    /// stored or not.
+    sent: BTreeMap<usize, SentBatch>,
+}
+
+#[derive(Debug)]
+struct SentBatch {
+    /// When the driver first sent the batch, on the simulator's own clock.
+    sent_at: ClusterTime,
+    /// The timestamp that the driver gave the batch.
+    time: HybridTimestamp,
+    batch: LeaseBatch,
 }
 
 #[derive(Debug, Default)]
@@ -80,8 +109,9 @@ struct StoredBatch {
     snapshot_revision: Revision,
     delta_index: u64,
     batch: LeaseBatch,
-    /// The history of the changed groups before this batch. If a crash undoes the write, that
-    /// history is restored.
+    /// For each partition whose lease this batch has replaced or removed, its entry in
+    /// `StoreModel::history` (its former leases) as it was before this batch. If a crash of the
+    /// store undoes the batch, these entries are put back.
     previous_history: Vec<(GroupId, Option<GroupHistory>)>,
 }
 
@@ -98,7 +128,8 @@ impl StoredBatch {
 }
 
 impl StoreModel {
-    /// The model of a store whose only batch is this snapshot.
+    /// Creates the `StoreModel` for a scenario that starts with imported leases. The store then
+    /// contains one snapshot, `watched`, and no deltas.
     pub(crate) fn with_snapshot(watched: &WatchedBatch) -> Self {
         let revision = watched.update.revision;
         Self {
@@ -112,8 +143,8 @@ impl StoreModel {
         }
     }
 
-    /// Handles a loss of writes. The model continues from what is left in the store, as the drivers
-    /// do.
+    /// Handles a restore, or the deletion or damage of keys. From then on, the checker expects the
+    /// leases that are left in the store, because the drivers continue from these too.
     pub(crate) fn on_writes_lost(
         &mut self,
         cluster: &Cluster,
@@ -123,23 +154,31 @@ impl StoreModel {
         self.reload(store)
     }
 
+    /// Forgets all previous batches and leases, and takes the latest batch from the store if it can
+    /// be read.
     fn reload(&mut self, store: &dyn Metastorage) -> CheckResult {
-        self.earlier.clear();
+        self.previous_batches.clear();
         self.history.clear();
-        self.is_incomplete = true;
+        self.may_lack_keys = true;
         let last = store.revision()?;
-        let unread = self
-            .unread
-            .take()
-            .filter(|unread| unread.revision > self.latest.revision && last >= unread.revision);
-        if let Some(unread) = unread {
-            self.latest = unread;
+        let unreadable_batch = self.unreadable_batch.take().filter(|unreadable_batch| {
+            unreadable_batch.revision > self.latest.revision && last >= unreadable_batch.revision
+        });
+        // A driver has added a delta to damaged leases, and the store still has that delta. It
+        // can't be read back, so the driver's copy becomes the latest batch. See the scenario
+        // `restore-brings-back-damaged-leases`.
+        if let Some(unreadable_batch) = unreadable_batch {
+            self.latest = unreadable_batch;
         }
         self.is_latest_unknown |= last < self.latest.revision;
-        // A restore can bring back damaged leases that a driver had deleted.
+        // Revision 0 means that the checker last saw a store without leases. That can be out of
+        // date: a restore can bring back damaged leases that a driver had deleted, and the checker
+        // can't read those. A driver's write that continues them must not count as a violation. See
+        // the scenario `restore-brings-back-damaged-leases`.
         self.is_latest_unknown |= self.latest.revision == 0;
-        // If keys are missing, the active driver may not have noticed. It can continue as long as
-        // its last delta exists.
+        // If the stored leases are damaged or incomplete, `latest` stays as it is. A driver that
+        // has not noticed the damage continues from that batch, and can rightly add deltas as long
+        // as its last delta is still stored. See the scenario `restore-brings-back-damaged-leases`.
         if let Some(state) = if_intact(records::read(store, None))? {
             let StoredState {
                 revision,
@@ -152,15 +191,18 @@ impl StoreModel {
         Ok(())
     }
 
-    /// The last lease of a group that was accepted and has ended. `None` if the store may have lost
-    /// the grant of the lease that starts at `next_start`: that one followed other leases than the
-    /// stored ones.
+    /// Of a partition's replaced or removed leases, the last one that had been accepted. A node
+    /// must wait for its expiration before it accepts the offer of the lease that starts at
+    /// `next_start`.
     pub(crate) fn last_accepted_lease(
         &self,
         group: GroupId,
         next_start: HybridTimestamp,
     ) -> Option<&Lease> {
         let last = self.history.get(&group)?.last_accepted.as_ref();
+        // If the offered lease starts before the store last lost writes, the store has possibly
+        // lost that offer. `last` can then be a lease that was granted afterwards, so the node is
+        // not required to wait for it.
         last.filter(|_| next_start.time() > self.lost_until)
     }
 
@@ -173,13 +215,20 @@ impl StoreModel {
             if self
                 .sent
                 .get(&call.driver)
-                .is_none_or(|(at, ..)| *at <= call.sent_at)
+                .is_none_or(|newest| newest.sent_at <= call.sent_at)
             {
-                self.sent
-                    .insert(call.driver, (call.sent_at, write.time, write.batch.clone()));
+                let sent = SentBatch {
+                    sent_at: call.sent_at,
+                    time: write.time,
+                    batch: write.batch.clone(),
+                };
+                self.sent.insert(call.driver, sent);
             }
-            // A driver may have deleted the remains, or a crash may have undone a deletion.
-            if self.is_incomplete {
+            // A fault has deleted or damaged keys, so the stored leases are read again before this
+            // write is judged. They can have changed since the last read: a driver can have deleted
+            // the unreadable rest of them, or a crash can have undone a deletion. See the scenario
+            // `damaged-snapshot-restored`.
+            if self.may_lack_keys {
                 self.reload(store)?;
             }
             self.pending_write = Some(DriverWrite {
@@ -192,7 +241,9 @@ impl StoreModel {
         Ok(())
     }
 
-    /// Checks a batch that the store has just written for a driver.
+    /// Checks a batch that the store has just written for a driver. The driver must have the
+    /// current epoch, must have continued from the latest batch, and the stored bytes must decode
+    /// to its leases.
     pub(crate) fn on_reply(
         &mut self,
         store: &dyn Metastorage,
@@ -235,13 +286,17 @@ impl StoreModel {
             );
         }
         let delta_log = &write.delta_log;
+        // A restore has left leases that the checker can't read, so it does not know the store's
+        // latest batch. It therefore trusts that this write continues the right one. See the
+        // scenario `restore-brings-back-damaged-leases`.
         if mem::take(&mut self.is_latest_unknown) {
             self.latest = StoredBatch::of(write.previous_revision, delta_log);
         }
         let snapshot = self.latest.snapshot_revision;
         let deltas = self.latest.delta_index;
-        // A renewal can replace the last delta, so the number of deltas does not identify the
-        // state.
+        // The write must continue the latest stored batch. Comparing the snapshot and the number of
+        // deltas is not enough for that, because a renewal can overwrite the last delta and so
+        // change neither. The revision is therefore compared too.
         let last = self.latest.revision;
         let previous = write.previous_revision;
         if (
@@ -264,9 +319,11 @@ impl StoreModel {
                 ),
             );
         }
-        // A delta may follow its predecessor although an earlier one was deleted.
-        self.is_incomplete = self.is_incomplete && write.record_kind == RecordKind::Delta;
-        if self.is_incomplete && deltas > 0 && store.get(&delta_key(deltas), None)?.is_none() {
+        // After a fault has deleted or damaged keys, a new snapshot makes the leases readable
+        // again, but a new delta does not. Storing a delta is still legal if an older delta is
+        // missing. It is a violation only if the delta directly before the new one is missing.
+        self.may_lack_keys = self.may_lack_keys && write.record_kind == RecordKind::Delta;
+        if self.may_lack_keys && deltas > 0 && store.get(&delta_key(deltas), None)?.is_none() {
             return check_failed(
                 Invariant::NoLostUpdate,
                 None,
@@ -274,9 +331,13 @@ impl StoreModel {
                 format!("{name} stored the next delta at revision {revision}"),
             );
         }
-        self.is_incomplete = self.is_incomplete && if_intact(records::read(store, None))?.is_none();
-        if self.is_incomplete {
-            self.unread = Some(StoredBatch {
+        self.may_lack_keys = self.may_lack_keys && if_intact(records::read(store, None))?.is_none();
+        // A fault has deleted or damaged the snapshot or an earlier delta, and the driver has added
+        // a delta without noticing that. The checker can't read the new batch from the store, so it
+        // keeps the driver's copy to compare with what the nodes receive. See the scenario
+        // `restore-brings-back-damaged-leases`.
+        if self.may_lack_keys {
+            self.unreadable_batch = Some(StoredBatch {
                 revision: *revision,
                 snapshot_revision: snapshot,
                 delta_index: delta_log.next_index(&write.changed),
@@ -293,13 +354,16 @@ impl StoreModel {
         Ok(())
     }
 
-    /// Checks a write that a driver takes for stored at a revision.
+    /// Checks a driver's report that its last batch was stored at `revision`. If the store's latest
+    /// batch has that revision, it must contain the leases that the driver has sent.
     pub(crate) fn on_acknowledged(&self, driver: usize, revision: Revision) -> CheckResult {
-        let sent = self.sent.get(&driver).filter(|(_, time, batch)| {
-            time.time() > self.lost_until && batch.len() <= MAX_EXHAUSTIVE_LEASES
+        // A batch from before a loss of writes is not compared, because the store may have used its
+        // revision again for other leases.
+        let sent = self.sent.get(&driver).filter(|sent| {
+            sent.time.time() > self.lost_until && sent.batch.len() <= MAX_EXHAUSTIVE_LEASES
         });
         if revision != self.latest.revision
-            || sent.is_none_or(|(.., batch)| *batch == self.latest.batch)
+            || sent.is_none_or(|sent| sent.batch == self.latest.batch)
         {
             return Ok(());
         }
@@ -314,6 +378,8 @@ impl StoreModel {
         )
     }
 
+    /// Reads the batch that the fault `concurrent-write` has just stored, to compare it with what
+    /// the watch delivers.
     pub(crate) fn on_concurrent_write(&mut self, store: &dyn Metastorage) -> CheckResult {
         self.pending_write = None;
         self.concurrent_write = Some(read_back(store, 0)?.delta_log);
@@ -328,6 +394,9 @@ impl StoreModel {
         message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
+        // After a restore or a loss of keys, the store's watch can read the leases again, and
+        // deliver a batch although nothing was written. There is nothing to check then, because
+        // `reload` has already taken that batch from the store.
         if self.lost_until > ClusterTime::ZERO
             && self.pending_write.is_none()
             && self.concurrent_write.is_none()
@@ -374,13 +443,14 @@ impl StoreModel {
             batch: update.batch.clone(),
             previous_history,
         };
-        self.earlier
+        self.previous_batches
             .push_back(mem::replace(&mut self.latest, latest));
         Ok(())
     }
 
-    /// Checks what has changed since the latest batch, and adds ended leases to the history.
-    /// Returns the previous history of the groups concerned.
+    /// Checks how each lease has changed since the latest batch, and records the replaced and
+    /// removed leases in `self.history`. Returns the entries of `self.history` that it has
+    /// overwritten, so that they can be put back if a crash of the store undoes this batch.
     fn check_transitions(
         &mut self,
         cluster: &Cluster,
@@ -427,28 +497,35 @@ impl StoreModel {
         Ok(previous_history)
     }
 
-    /// Records that the store can't lose the revisions up to `durable` any more.
+    /// Drops the oldest batches if more than `MAX_DURABLE_BATCHES` are kept. Batches after the
+    /// revision `durable` always stay, because a crash of the store can still undo them.
     pub(crate) fn on_durable(&mut self, durable: Revision) {
         let is_durable = |batch: &StoredBatch| batch.revision <= durable;
-        while self.earlier.len() > MAX_DURABLE_BATCHES
-            && self.earlier.front().is_some_and(is_durable)
+        while self.previous_batches.len() > MAX_DURABLE_BATCHES
+            && self.previous_batches.front().is_some_and(is_durable)
         {
-            self.earlier.pop_front();
+            self.previous_batches.pop_front();
         }
     }
 
-    /// Handles a crash in which the store has lost all revisions after `kept`.
+    /// Undoes the batches after the revision `kept`, which the store has lost in a crash. Then
+    /// checks that the store really contains the batch that is left.
     pub(crate) fn on_store_crash(
         &mut self,
         store: &dyn Metastorage,
         kept: Revision,
     ) -> CheckResult {
         self.pending_write = None;
+        // A restore or a loss of keys has cleared `previous_batches`, so the checker can't work out
+        // which batch the crash must leave. It accepts whatever the store contains. The scenario
+        // `two-restores` reaches this.
         if self.lost_until > ClusterTime::ZERO {
             return self.reload(store);
         }
+        // The crash has lost the batches that the store had not yet written to disk. See the test
+        // `cluster_recovers_when_the_store_loses_unsynced_writes`.
         while self.latest.revision > kept {
-            let previous = self.earlier.pop_back().unwrap_or_default();
+            let previous = self.previous_batches.pop_back().unwrap_or_default();
             let undone = mem::replace(&mut self.latest, previous);
             for (group, history) in undone.previous_history {
                 match history {
@@ -485,6 +562,9 @@ impl StoreModel {
         update: &LeaseUpdate,
         counts: &CheckCounts,
     ) -> CheckResult {
+        // The node's batch was written before the last restore or loss of keys. The checker has
+        // discarded its copies of such batches, so it has nothing to compare this one with. The
+        // scenario `lost-leases` reaches this.
         if update.time.time() <= self.lost_until {
             return Ok(());
         }
@@ -495,14 +575,17 @@ impl StoreModel {
         {
             return Ok(());
         }
-        let unread = self
-            .unread
+        let unreadable_batch = self
+            .unreadable_batch
             .iter()
-            .filter(|unread| unread.revision > self.latest.revision);
-        let mut newest_first = unread
+            .filter(|unreadable_batch| unreadable_batch.revision > self.latest.revision);
+        let mut newest_first = unreadable_batch
             .chain([&self.latest])
-            .chain(self.earlier.iter().rev());
+            .chain(self.previous_batches.iter().rev());
         let stored = newest_first.find(|stored| stored.revision <= update.revision);
+        // The checker has no copy of so old a batch, for example because it has discarded its
+        // copies after a fault damaged a key. The test
+        // `damage_ends_no_driver_and_only_that_of_the_leases_costs_any` reaches this.
         let Some(stored) = stored else {
             return Ok(());
         };
@@ -542,14 +625,17 @@ impl StoreModel {
     }
 }
 
-/// Whether to check all leases of the write with this number.
+/// Whether to check all leases of a batch, instead of only the changed ones. `writes` is the number
+/// of batches so far. A small batch is always checked completely, and a large one only now and
+/// then.
 pub(super) fn is_exhaustive(writes: u64, leases: usize) -> bool {
     leases <= MAX_EXHAUSTIVE_LEASES
         || writes.is_power_of_two()
         || writes.is_multiple_of(leases as u64 / LEASES_PER_WRITE)
 }
 
-/// The fields of a node's leases. Comparing these is much faster than building each [`Lease`].
+/// The leases of one holder, each as a tuple of its fields. Comparing these tuples is much faster
+/// than building each [`Lease`].
 fn compared_rows(batch: &LeaseBatch, holder: NodeId) -> impl Iterator<Item = impl PartialEq> {
     let dictionary = batch.dictionary();
     let rows = batch
@@ -582,7 +668,8 @@ fn lease(batch: &LeaseBatch, group: GroupId) -> Option<Lease> {
     batch.get(group).map(|row| batch.lease(row))
 }
 
-/// Reads the stored batch after the write of `revision`.
+/// Reads the latest batch from the store, and fails if there is none or it can't be decoded.
+/// `revision` is only used in the text of that failure.
 fn read_back(store: &dyn Metastorage, revision: Revision) -> Result<StoredState, CheckFailure> {
     match records::read(store, None) {
         Ok(Some(state)) => Ok(state),

@@ -1,8 +1,12 @@
-//! [`TrackerLog`]: checks that each node reports a lease as elected once, after the end of the
-//! previous one.
+//! Checks the order in which each node sees leases begin and end (the invariant
+//! `elections-in-order`).
 //!
-//! Nodes that have applied the same changes have the same history. They share it, and it is checked
-//! once for all of them.
+//! As in Apache Ignite, a node's *tracker* turns each batch into events: ELECTED when a lease has
+//! been accepted, and EXPIRED when it has been replaced or removed. For each partition, these
+//! events must alternate, and each elected lease must start later than the previous one.
+//!
+//! Nodes that watch the store all apply the same changes. To save time, the events of a batch are
+//! checked for the first such node, and the result is reused for the others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,31 +25,39 @@ use crate::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant}
 use crate::cluster::Cluster;
 use crate::transcript::format_time;
 
-/// Number of checked steps that are kept for nodes that lag. A node that lags further gets a
-/// history of its own.
+/// The capacity of the cache `TrackerLog::steps`. A step is one batch's changes to the leases, for
+/// which the checker has verified that leases begin and end in the right order. A node that applies
+/// the same batch later reuses that result, unless it lags by more than this many steps.
 const MAX_STEPS: usize = 16;
 
-/// The lease of the last event of each group. It is accepted if that event was ELECTED.
+/// For each partition, the last event that a node has seen: a lease has begun (ELECTED) or has
+/// ended (EXPIRED). The type `LeaseBatch` is reused for this. It holds the lease of each event,
+/// marked as accepted for ELECTED and as not accepted for EXPIRED.
 type History = LeaseBatch;
 
-/// Whether an event is ELECTED, and the start of its lease.
+/// Identifies an event that a node sees. The flag is `true` if a lease has begun (ELECTED) and
+/// `false` if it has ended (EXPIRED). The timestamp is the start of that lease.
 type EventKind = (bool, HybridTimestamp);
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackerLog {
-    nodes: BTreeMap<usize, TrackerState>,
-    /// The history of a node that has just started.
+    nodes: BTreeMap<usize, NodeHistory>,
+    /// The `History` of a node that has just started, and has seen no lease begin or end yet.
     empty: History,
-    /// The latest changes that were checked, each with the history before and after. Newest first.
+    /// A cache of the latest results of `check_order`, newest first. Each entry has one batch's
+    /// changes to the leases, and a node's `History` before and after these changes. Another node
+    /// that applies the same changes to the same `History` needs no check of its own.
     steps: VecDeque<(LeaseChanges, History, History)>,
-    /// Leases that start until this time may have been lost and come back, as part of a backup.
+    /// The latest start that a lease can have if it was granted before the store last lost writes.
+    /// A restore can bring such a lease back after it has ended, so the checker accepts its
+    /// ELECTED and EXPIRED events in any order. Zero if no writes were lost.
     restored_until: ClusterTime,
 }
 
 #[derive(Debug)]
-struct TrackerState {
+struct NodeHistory {
     id: NodeId,
-    /// Revision of the last event.
+    /// The revision of the last batch with which this node saw a lease begin or end.
     revision: Revision,
     history: History,
 }
@@ -55,7 +67,8 @@ impl TrackerLog {
         self.restored_until = cluster.now() + cluster.first_scenario().clock_bound();
     }
 
-    /// Checks the events of the changes that a node has applied.
+    /// Checks that the batch which a node has just applied makes leases begin (ELECTED) and end
+    /// (EXPIRED) in the right order. `changes` are the leases that this batch has changed.
     pub(crate) fn on_changes(
         &mut self,
         cluster: &Cluster,
@@ -70,6 +83,8 @@ impl TrackerLog {
         let node = self.nodes.get(&index).filter(|node| node.id == id);
         let (last_revision, before) =
             node.map_or((0, &self.empty), |node| (node.revision, &node.history));
+        // A node must apply batches in the order of their revisions. This is not checked once the
+        // store has lost writes, because a restored store uses old revisions again.
         let has_gone_back = revision < last_revision && self.restored_until == ClusterTime::ZERO;
         let is_same_step = |(checked, history, _): &&(LeaseChanges, History, _)| {
             checked.is_shared_with(changes) && history.shares_rows_with(before) && !has_gone_back
@@ -106,7 +121,7 @@ impl TrackerLog {
         if !history.shares_rows_with(before) {
             self.nodes.insert(
                 index,
-                TrackerState {
+                NodeHistory {
                     id,
                     revision,
                     history,
@@ -116,8 +131,9 @@ impl TrackerLog {
         Ok(())
     }
 
-    /// Returns the history after some events. Fails with the first one that is out of order, and
-    /// the one before it.
+    /// Checks that each of the ELECTED and EXPIRED `events` can follow the previous event of its
+    /// partition, and returns `history` updated with them. If an event is out of order, the error
+    /// has the partition's previous event and the lease of the offending event.
     fn check_order(
         &self,
         history: &History,
@@ -137,6 +153,9 @@ impl TrackerLog {
                     .get(event.group)
                     .map(|row| (row.is_accepted(), row.start())),
             };
+            // A restore can bring back a lease whose end the node has already reported, so the
+            // order is not checked for leases from before the restore. See the scenario
+            // `old-offer-in-backup`.
             let is_restored = event.start.time() <= self.restored_until;
             if has_gone_back || !(is_restored || is_in_order(last, kind_of(&event))) {
                 return Err((last, event));
@@ -153,7 +172,9 @@ fn kind_of(event: &Lease) -> EventKind {
     (event.accepted, event.start)
 }
 
-/// Whether the `next` event of a group may follow its `last` one.
+/// Whether an event is allowed to follow the `last` event of its partition. ELECTED (a lease
+/// begins) and EXPIRED (that lease ends) must alternate, and each lease must start later than the
+/// previous one.
 fn is_in_order(last: Option<EventKind>, (is_elected, start): EventKind) -> bool {
     match last {
         None => is_elected,

@@ -1,4 +1,10 @@
-//! Checks the change of each lease from one stored batch to the next.
+//! Checks that each lease changes legally from one stored batch to the next. Such a change is a
+//! *transition*: a lease is granted, accepted, renewed, denied or removed.
+//!
+//! `stored.rs` calls these checks for each stored batch. Some transitions need a message from a
+//! node first, such as its acceptance of an offer, so the checks look these messages up in the
+//! [`MessageLog`]. The rules are written independently of those in the driver's ledger, so that
+//! they can find mistakes there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,23 +27,28 @@ use crate::transcript::{format_time, short_id};
 #[derive(Debug)]
 pub(crate) struct DriverWrite {
     pub driver: usize,
-    /// True time of the driver's decision.
+    /// When the driver first sent the write, on the simulator's own clock.
     pub sent_at: ClusterTime,
     pub write: Box<BatchWrite>,
-    /// The Done that the store has for the revision of this write.
+    /// The Done messages that were stored together with this batch. For each holder, the time up
+    /// to which it has stopped using its expired leases.
     pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
 }
 
-/// The previous leases of a group.
+/// What the checker remembers about a partition's former leases, which later batches have replaced
+/// or removed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupHistory {
-    /// Start of the previous lease.
+    /// The latest start of any replaced or removed lease. The next lease must start later.
     pub latest_start: Option<HybridTimestamp>,
-    /// The last of the group's previous leases that was accepted.
+    /// Of the partition's replaced or removed leases, the last one that had been accepted. The
+    /// next lease must not overlap it.
     pub last_accepted: Option<Lease>,
 }
 
-/// The groups to check: all, or only the changed ones.
+/// The partitions whose leases are compared between two batches, in ascending order. If
+/// `is_exhaustive`, these are all partitions in either batch. Otherwise they are the partitions
+/// that the watch or the driver's write lists as changed.
 pub(crate) fn groups_to_check(
     previous: &LeaseBatch,
     update: &LeaseUpdate,
@@ -51,13 +62,19 @@ pub(crate) fn groups_to_check(
         let written = write.iter().flat_map(|write| &write.write.changed).copied();
         update.changed_groups().chain(written).collect()
     };
-    // A stable sort merges the two ascending sequences in linear time.
+    // `groups` consists of two lists that are each sorted already. `sort`, unlike `sort_unstable`,
+    // merges such lists in linear time.
     groups.sort();
     groups.dedup();
     groups
 }
 
-/// Checks that a driver does not prolong the common expiration after it has passed on its clock.
+/// Checks that a driver does not raise the common expiration after that expiration has passed on
+/// its clock, which would renew expired leases. `prolongable_until` is the time from which that is
+/// forbidden.
+///
+/// This needs a check of its own. In a large cluster, the other checks usually look only at the
+/// partitions that a write lists as changed, and a renewal lists none.
 pub(crate) fn check_common_expiration(
     previous: &LeaseBatch,
     update: &LeaseUpdate,
@@ -93,18 +110,22 @@ pub(crate) fn check_common_expiration(
     )
 }
 
-/// A group's lease in two successive batches.
+/// The lease of one partition in two successive batches, with everything that is needed to judge
+/// the change.
 pub(crate) struct Transition<'a> {
     pub group: GroupId,
     pub old: &'a Option<Lease>,
     pub new: &'a Option<Lease>,
     pub history: Option<&'a GroupHistory>,
-    /// The write of the new batch; `None` if the writer was not a driver.
+    /// The driver's request that has stored the new batch. `None` if no driver has stored the
+    /// batch, but the fault `concurrent-write`.
     pub write: Option<&'a DriverWrite>,
     pub message_log: &'a MessageLog,
-    /// Maximum skew between clocks.
+    /// The maximum skew at the start of the run. A scenario can change the maximum skew later, but
+    /// never to less than this.
     pub skew: Duration,
-    /// The largest maximum skew that drivers may assume after a change of the timings.
+    /// The largest maximum skew that any driver can currently be using. It differs from `skew`
+    /// only if the scenario has changed the timings.
     pub longest_skew: Duration,
     pub rules: Rules,
     pub counts: &'a CheckCounts,
@@ -140,8 +161,9 @@ impl Transition<'_> {
         check_failed(invariant, Some(self.group), first, second)
     }
 
-    /// Checks that only the groups changed that the driver's write declares as changed. All others
-    /// may only follow the common expiration. A writer that is not a driver may only deny leases.
+    /// Checks that a write changes no lease by accident. Unless the driver's write lists the
+    /// partition as changed, the old and the new lease must be equal except for the expiration. If
+    /// the batch comes from the fault `concurrent-write`, the only legal change is a denial.
     fn check_declared(&self) -> CheckResult {
         let is_declared = self.write.is_some_and(|write| {
             let changed = &write.write.changed;
@@ -170,13 +192,16 @@ impl Transition<'_> {
         if old.accepted && old.expiration > write.write.time {
             return self.fail(Invariant::NoLostUpdate);
         }
-        // After a removal, the group's next lease may start at any later time.
+        // Once a lease is removed, nothing in the store makes the partition's next lease wait for
+        // it. So the removal itself must wait until the lease has expired on every clock.
         if old.accepted && old.expiration.time() + self.skew >= write.write.time.time() {
             return self.fail(Invariant::DisjointLeases);
         }
         Ok(())
     }
 
+    /// Checks a lease that is in both batches, which is recognised by its unchanged start. The
+    /// legal changes are that it is accepted, renewed or denied.
     fn check_kept(&self, old: &Lease, new: &Lease) -> CheckResult {
         self.counts.count(Invariant::MonotonicLeases);
         if old.holder_id != new.holder_id || old.holder_name != new.holder_name {
@@ -225,8 +250,10 @@ impl Transition<'_> {
         if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
             return self.fail(Invariant::LegalProlongation);
         }
-        // A node that is stopping keeps its leases until it can hand them over. `drains-end` checks
-        // that it does so.
+        // Normally a lease is only renewed while its holder is up. The exception is a holder that
+        // has announced its planned stop: the driver renews its leases until it can hand them over.
+        // The invariant `drains-end` checks that the handover happens. See the scenario
+        // `upgrade-costs-nothing`.
         if self
             .message_log
             .was_leaving(*driver, *sent_at, &new.holder())
@@ -236,7 +263,7 @@ impl Transition<'_> {
         self.check_holder_is_up(new, Invariant::LegalProlongation)
     }
 
-    /// Checks that the writer's topology contained the holder of a lease.
+    /// Checks that the driver considered the holder of a lease to be up when it sent the write.
     fn check_holder_is_up(&self, lease: &Lease, invariant: Invariant) -> CheckResult {
         let Some(DriverWrite {
             driver, sent_at, ..
@@ -260,13 +287,17 @@ impl Transition<'_> {
         self.fail_because(invariant, first)
     }
 
+    /// Checks a lease that is new in this batch. It is usually an offer, but after a handover it is
+    /// stored as accepted at once.
     fn check_granted(&self, new: &Lease) -> CheckResult {
         let latest = self.history.and_then(|history| history.latest_start);
         let latest = latest.max(self.old.as_ref().map(|old| old.start));
         if latest.is_some() {
             self.counts.count(Invariant::StartsIncrease);
         }
-        // A start moves the clock of its holder, so it must be a time that some clock can show.
+        // A start in the future would push the holder's clock ahead, because a node moves its clock
+        // forward to the start of its lease. So the start must be at most the maximum skew after
+        // the timestamp of the batch.
         let is_ahead = self.write.is_some_and(|request| {
             new.start.time() > request.write.time.time() + self.longest_skew
         });
@@ -275,6 +306,10 @@ impl Transition<'_> {
         }
         if let Some(last) = self.last_accepted() {
             self.counts.count(Invariant::PrimaryKept);
+            // The function `primary` tells clients who holds a partition at a given time. It has
+            // named the previous holder for all times up to the maximum skew before that holder's
+            // expiration. A new lease that starts earlier than that would make such an answer
+            // wrong.
             if last.expiration.time() > new.start.time() + self.skew {
                 return self.fail_after(Invariant::PrimaryKept, last, "");
             }
@@ -282,6 +317,7 @@ impl Transition<'_> {
         if !new.accepted {
             return Ok(());
         }
+        // Only a handover may skip the offer, and only if the successor has sent Ready.
         self.counts.count(Invariant::AnsweredAcceptance);
         let mut ready = self
             .old
@@ -305,6 +341,10 @@ impl Transition<'_> {
         self.check_disjoint(new)
     }
 
+    /// Checks that a lease which becomes accepted starts after the partition's previous lease has
+    /// expired. Normally more than the maximum skew must lie between the two. That pause is not
+    /// required if the previous holder has sent Done for its lease, and that Done is stored with
+    /// this batch.
     fn check_disjoint(&self, new: &Lease) -> CheckResult {
         let Some(last) = self.last_accepted() else {
             return Ok(());
@@ -327,7 +367,8 @@ impl Transition<'_> {
         self.fail_after(Invariant::DisjointLeases, last, why)
     }
 
-    /// The group's last accepted lease before a new one, or before one that is accepted now.
+    /// The partition's last accepted lease before `self.new`. Call it only if `self.new` is a new
+    /// lease, or has just been accepted.
     fn last_accepted(&self) -> Option<&Lease> {
         let old = self.old.as_ref().filter(|old| old.accepted);
         old.or(self

@@ -1,4 +1,8 @@
-//! The invariants, and how the checks report a violation.
+//! The list of invariants, and the types with which the checks report that one is broken.
+//!
+//! Each check returns a `CheckResult`. The checker adds the time to the first failure of a run, and
+//! so turns it into the [`Violation`] that the user sees. To add an invariant, add an entry to
+//! `invariants!`. Its name and its rule are printed in reports.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,8 +18,9 @@ use serde::{Serialize, Serializer};
 
 use crate::transcript::{format_time, short_id};
 
-/// Up to this number of leases, each check covers all of them. Above it, a check covers the leases
-/// that an event concerns, and only samples the others.
+/// In a cluster with at most this many leases, each check looks at all leases. That would be too
+/// slow in a larger cluster, so there a check looks at the leases that an event concerns, and only
+/// at samples of the others.
 pub(crate) const MAX_EXHAUSTIVE_LEASES: usize = 256;
 
 macro_rules! invariants {
@@ -27,15 +32,15 @@ macro_rules! invariants {
         }
 
         impl Invariant {
-            /// All invariants.
+            /// All invariants, in the order of their declaration.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Name in reports.
+            /// The name that reports use for the invariant, such as `one-server`.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// The property, in one sentence.
+            /// The text with which reports explain what the invariant demands.
             pub const fn rule(self) -> &'static str {
                 match self { $(Self::$variant => $rule,)* }
             }
@@ -150,8 +155,9 @@ invariants! {
 }
 
 impl Invariant {
-    /// Why these rules do not keep the invariant; `None` if they do. All rules keep those of safety
-    /// for the faults that they simulate.
+    /// The reason why the invariant does not apply to a model with these rules, or `None` if it
+    /// applies. For example, `drains-end` does not apply to a model without handovers. No model is
+    /// exempt from `one-server` or `tokens-grow`.
     pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
         match self {
             Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
@@ -188,15 +194,16 @@ impl Serialize for Invariant {
     }
 }
 
-/// A violation of an invariant: two facts that contradict each other. Reports join them by "but".
+/// A violation of an invariant, described by two facts that contradict each other. Reports print it
+/// as "`first`, but `second`".
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Violation {
-    /// The invariant.
+    /// The invariant that was broken.
     pub invariant: Invariant,
-    /// Simulated time since the start.
+    /// The simulated time from the start of the run until the violation.
     #[serde(rename = "elapsed_us", with = "as_micros")]
     pub elapsed: Duration,
-    /// The group, if the violation concerns a single one.
+    /// The partition, if the violation concerns a single one.
     #[serde(serialize_with = "serialize_group")]
     pub group: Option<GroupId>,
     /// The expected state, or the earlier event.
@@ -215,7 +222,7 @@ fn serialize_group<S: Serializer>(
     }
 }
 
-/// A [`Violation`] without its time.
+/// A failed check. The checker adds the current time to turn it into a [`Violation`].
 pub(crate) struct CheckFailure {
     pub invariant: Invariant,
     pub group: Option<GroupId>,
@@ -223,8 +230,8 @@ pub(crate) struct CheckFailure {
     pub second: String,
 }
 
-/// Simulated faults don't affect the checker's own requests to the store, so an error of the store
-/// fails the run.
+/// Lets a check use `?` on the result of a request to the store. Simulated faults don't affect the
+/// checker's own requests, so any error of the store fails the run.
 impl From<StoreError> for CheckFailure {
     fn from(error: StoreError) -> Self {
         ReadError::Store(error).into()
@@ -242,8 +249,8 @@ impl From<ReadError> for CheckFailure {
     }
 }
 
-/// Returns `None` for values that are damaged or incomplete, as they can be after an injected
-/// fault.
+/// Turns the error for a damaged or incomplete stored value into `None`, because an injected fault
+/// can leave such values. Errors of the store itself remain errors.
 pub(crate) fn if_intact<T>(result: Result<T, ReadError>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -252,10 +259,10 @@ pub(crate) fn if_intact<T>(result: Result<T, ReadError>) -> Result<Option<T>, St
     }
 }
 
-/// The result of a check.
 pub(crate) type CheckResult = Result<(), CheckFailure>;
 
-/// Returns a failed check.
+/// Returns the failure of a check. `first` is the expected state or the earlier event, and `second`
+/// is the event that contradicts it.
 pub(crate) fn check_failed(
     invariant: Invariant,
     group: Option<GroupId>,
@@ -270,7 +277,8 @@ pub(crate) fn check_failed(
     })
 }
 
-/// For each invariant, the number of checks that could have failed.
+/// How often each invariant was checked in a situation in which it could have failed. A count of
+/// zero shows that a run has not tested the invariant.
 #[derive(Debug)]
 pub(crate) struct CheckCounts([Cell<u64>; Invariant::ALL.len()]);
 
@@ -281,14 +289,12 @@ impl Default for CheckCounts {
 }
 
 impl CheckCounts {
-    /// Counts one check.
     pub(crate) fn count(&self, invariant: Invariant) {
         if let Some(count) = self.0.get(invariant as usize) {
             count.set(count.get() + 1);
         }
     }
 
-    /// The counts of all invariants.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (Invariant, u64)> {
         let counts = self.0.iter().map(Cell::get);
         Invariant::ALL.iter().copied().zip(counts)

@@ -1,7 +1,7 @@
-//! [`WriteVolumeCheck`]: without faults, drivers don't keep writing what the store has already.
+//! Checks that in a cluster without faults, drivers don't keep writing what the store already has.
 //!
-//! Such writes leave each size record exact, and only make the stored volume larger than it must
-//! be.
+//! Such needless writes cost no lease, and the size records count them correctly, so no other check
+//! would notice them. They only make the store grow faster than it has to.
 
 use std::collections::BTreeMap;
 
@@ -14,30 +14,34 @@ use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
-/// Number of such writes that may follow each other. A driver repeats a request if its reply is
-/// late.
+/// How many writes that change nothing the checker accepts in a row. A few are normal, because a
+/// driver repeats a request if the store's reply is late.
 const MAX_IN_A_ROW: u32 = 5;
 
-/// The part of the invariant `quiet` that concerns the stored volume.
+/// Checks the part of the invariant `quiet` which says that drivers don't keep writing what has not
+/// changed.
 #[derive(Debug, Default)]
 pub(crate) struct WriteVolumeCheck {
     /// Number of batches in a row that have changed no lease, and came before a renewal was due.
     early_batches: u32,
-    /// The time of the last batch. A request that is repeated has the same one.
+    /// The timestamp of the last batch that a driver has sent. A repeated request has the same
+    /// timestamp, and is not counted again.
     last_time: Option<HybridTimestamp>,
-    /// The last value of each key that was overwritten, except batches and heartbeats.
+    /// The last value of each key that has been written more than once. The keys of batches and
+    /// heartbeats are left out.
     values: BTreeMap<Bytes, LastValue>,
 }
 
 #[derive(Debug)]
 struct LastValue {
     value: Bytes,
-    /// How often this value was written again while the cluster had no fault.
+    /// How many times in a row this value was written again while the cluster had no fault.
     repeats: u32,
 }
 
 impl WriteVolumeCheck {
-    /// Checks a batch that a driver has sent to the store.
+    /// Counts a batch as needless if it changes nothing and no renewal is due yet. Fails after too
+    /// many such batches in a row.
     pub(crate) fn on_write(
         &mut self,
         cluster: &Cluster,
@@ -69,7 +73,7 @@ impl WriteVolumeCheck {
         )
     }
 
-    /// Checks the keys that a revision overwrites.
+    /// Fails if a key is overwritten with the same value too many times in a row.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
@@ -107,6 +111,7 @@ impl WriteVolumeCheck {
     }
 }
 
+/// Whether the cluster has had the time to recover from all faults so far.
 fn is_quiet(cluster: &Cluster, fault_model: &FaultModel) -> bool {
     fault_model
         .quiet_since()

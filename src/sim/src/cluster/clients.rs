@@ -1,5 +1,6 @@
-//! Simulated clients. They request keys from leaseholders, some tables and keys more often than
-//! others.
+//! Simulated clients. They draw the requests that the leaseholders serve, so that the nodes have a
+//! load and key statistics to report. As in a real database, some tables and keys get far more
+//! requests than others.
 //!
 //! Requests don't change leases, unless the scenario balances leases by load.
 
@@ -18,28 +19,31 @@ use rand_distr::{Distribution, Zipf};
 use crate::cluster::context::Context;
 use crate::cluster::event::Event;
 
-/// Time between two rounds of requests.
+/// The simulated clients send their requests in rounds. This is the time between two rounds.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Cost of reading a key.
+/// The load that a simulated read adds to its partition. The unit is arbitrary.
 pub const READ_COST: u64 = 1;
 
-/// Cost of writing a key.
+/// The load that a simulated write adds to its partition, in the same unit as [`READ_COST`].
 pub const WRITE_COST: u64 = 4;
 
-/// One of this many requests is a write.
+/// On average, one in this many requests is a write.
 const REQUESTS_PER_WRITE: u32 = 5;
 
-/// All clients.
+/// Draws the requests of all clients together, at the rate that the scenario sets.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    /// A generator of their own, so that clients don't change other draws.
+    /// The clients have a random generator of their own. Changing the rate of requests therefore
+    /// changes no other random choice of the simulation, such as a network delay.
     rng: ChaCha8Rng,
-    /// Number of requests that were due so far.
+    /// The number of requests that were due by the time of the last round: the scenario's rate of
+    /// requests, times the time since the start.
     due_requests: u64,
     /// Number of requests that no node served.
     pub unserved: u64,
-    /// Number of the current load window.
+    /// Nodes add up their load in periods of fixed length, called windows, and report it at the
+    /// end of each. This is the sequence number of the current window.
     window: u64,
     hotspots: Vec<Hotspot>,
 }
@@ -70,21 +74,23 @@ impl Clients {
         }
     }
 
-    /// Starts a new load window if the current one has ended. Returns the number of the ended
-    /// window.
+    /// Nodes add up their load in periods of fixed length, called windows. If a new window has
+    /// begun since the last call, returns the sequence number of the window that has ended.
     pub(crate) fn close_window(&mut self, now: ClusterTime) -> Option<u64> {
         let window = window_at(now);
         let previous = std::mem::replace(&mut self.window, window);
         (previous != window).then_some(previous)
     }
 
-    /// Draws the requests that are due since the last call. After a gap, for example while the
-    /// daemon was suspended, only those of the last second.
+    /// Draws the requests that have become due since the last call.
     pub(crate) fn draw_requests(&mut self, ctx: &Context, objects: &Tables) -> Vec<Request> {
         self.hotspots.retain(|hotspot| hotspot.until > ctx.now);
         let load = &ctx.scenario.load;
         let elapsed = ctx.now - ctx.started_at;
         let due = (elapsed.as_micros() * u128::from(load.requests) / 1_000_000) as u64;
+        // If a long time has passed since the last call, for example because `leasehold run` was
+        // suspended, a huge number of requests is due. To avoid drawing them all, only the requests
+        // of the last second are drawn. See the test `only_the_last_second_is_due_after_a_gap`.
         let last_second = due.saturating_sub(load.requests.into());
         let first = self.due_requests.max(last_second);
         self.due_requests = due;
@@ -97,7 +103,9 @@ impl Clients {
             .collect()
     }
 
-    /// Draws a request. `tables` are all tables and zones, with their number of partitions.
+    /// Draws the group, the key and the cost of one request. `tables` lists all tables and
+    /// distribution zones, each with its number of partitions. Returns `None` if there is no table,
+    /// or if the request is for a hotspot whose table was dropped.
     fn draw(&mut self, load: &Load, tables: &[(ObjectId, u32)]) -> Option<Request> {
         let rng = &mut self.rng;
         let cost = match rng.random_range(0..REQUESTS_PER_WRITE) {
@@ -131,8 +139,9 @@ impl Clients {
         })
     }
 
-    /// Directs a percentage of requests to some of a node's groups for the duration of an
-    /// operation.
+    /// Starts a `hotspot` operation: for its duration, a percentage of all requests goes to a few
+    /// groups of one node. `held` lists all groups of that node, and the busy groups are picked
+    /// from that list at equal distances.
     pub(crate) fn add_hotspot(
         &mut self,
         now: ClusterTime,
@@ -152,27 +161,30 @@ impl Clients {
     }
 }
 
-/// The key with a number, as text that sorts like the number.
+/// Formats the number of a key with leading zeros, so that keys sort in the order of their numbers.
 fn key_text(number: u64) -> Vec<u8> {
     format!("user{number:012}").into_bytes()
 }
 
-/// Draws a number below `count` with a Zipf distribution. `seed` decides which numbers are
-/// frequent.
+/// Draws a number below `count` with a Zipf distribution, in which a few numbers are far more
+/// frequent than the rest. `seed` decides which numbers these are. `skew` is the exponent of the
+/// distribution, and has nothing to do with clocks.
 fn sample_zipf(rng: &mut ChaCha8Rng, count: u64, skew: f64, seed: u64) -> Option<u64> {
     let rank = Zipf::new(count as f64, skew).ok()?.sample(rng) as u64;
     Some(permute_rank(rank, count, seed))
 }
 
-/// Maps ranks one-to-one to numbers below `count`, neighbours far apart. It steps by a prime that
-/// is larger than any count.
+/// Maps a rank of popularity to a number below `count`, so that the popular keys or tables are
+/// spread out instead of being neighbours. The step between two ranks is a prime that is larger
+/// than any `count`, so no two ranks get the same number.
 fn permute_rank(rank: u64, count: u64, seed: u64) -> u64 {
     const STEP: u128 = 0x9E37_79B1_85EB_CA87;
     let first = SplitMix64::new(seed).below(count);
     ((u128::from(rank) * STEP + u128::from(first)) % u128::from(count)) as u64
 }
 
-/// Numbers of the keys of a partition: the first, and the one after the last.
+/// Splits the key numbers below `keys` evenly among the partitions of a table. Returns the first
+/// number of `partition`, and the number after its last one.
 fn key_range(keys: u64, partitions: u32, partition: u32) -> (u64, u64) {
     let bound = |partition: u64| {
         let bound = u128::from(partition) * u128::from(keys);

@@ -1,5 +1,9 @@
-//! The administrator of a simulated cluster: sends commands to drivers, and starts and stops nodes
-//! as the record says.
+//! The operator of a simulated cluster. It turns operations such as `create-tables` or `drain-node`
+//! into commands, and sends them to a driver, which stores the change in the cluster record.
+//!
+//! The simulated world then has to follow that change. So this file also copies the driver's
+//! *catalog* (the cluster record with the replicas that follow from it), starts the nodes that were
+//! added, and stops the nodes that were removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +22,14 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::process::{NodeProcess, ProcessClock};
 
-/// Time after which the command that completes the moves of replicas is repeated.
+/// The simulator sends the command `FinishMoves` to tell the driver that moving replicas have
+/// arrived at their new nodes. If the replicas are still moving after this time, for example
+/// because the driver was down, the command is sent again.
 const FINISH_RETRY: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Sends a command to a driver. It gets one [`ClusterEvent::Answered`].
+    /// Sends a command to the driver with this index. Each command leads to one
+    /// [`ClusterEvent::Answered`], which has an error if there is no such driver or if it is down.
     pub(super) fn send_command(
         &mut self,
         driver: Option<usize>,
@@ -31,18 +38,20 @@ impl Cluster {
     ) {
         match driver.filter(|index| self.drivers[*index].running.is_some()) {
             Some(index) => {
-                self.unanswered.insert(id, index);
-                let generation = self.drivers[index].generation;
+                self.unanswered_commands.insert(id, index);
+                let incarnation = self.drivers[index].incarnation;
                 self.ctx.schedule(
                     self.ctx.now,
                     Event::Command {
                         index,
-                        generation,
+                        incarnation,
                         id,
                         command: Box::new(command),
                     },
                 );
             }
+            // No driver is running that could take the command, so it fails at once. The scenario
+            // `wrong-clocks-at-restart` reaches this.
             None => self.on_answer(
                 id,
                 Err(AdminError::Unavailable("the driver is down".to_owned())),
@@ -50,8 +59,11 @@ impl Cluster {
         }
     }
 
+    /// Reports the answer to a command to the observers. If an operation of the scenario has sent
+    /// the command, the command is also removed from `self.progress`. A `leasehold run` that is
+    /// stopped and continued sends all commands again that are still listed there.
     pub(super) fn on_answer(&mut self, id: CommandId, answer: Answer) {
-        self.unanswered.remove(&id);
+        self.unanswered_commands.remove(&id);
         let commands = &mut self.progress.commands;
         if let Some(index) = commands.iter().position(|command| command.id == id) {
             let operation = &self.ctx.scenario.operations[commands.remove(index).operation];
@@ -64,10 +76,12 @@ impl Cluster {
         self.ctx.emit(ClusterEvent::Answered(id, answer));
     }
 
-    /// Fails the commands of a driver that has stopped.
+    /// Fails all commands that a driver had not answered when it stopped. The error says that the
+    /// outcome is unknown, because the driver may have stored the command's change just before it
+    /// stopped.
     pub(super) fn fail_commands(&mut self, driver: usize) {
         while let Some((&id, _)) = self
-            .unanswered
+            .unanswered_commands
             .iter()
             .find(|(_, driver_index)| **driver_index == driver)
         {
@@ -78,7 +92,8 @@ impl Cluster {
         }
     }
 
-    /// The change of the record that an operation requests, if it requests one.
+    /// The change of the cluster record that an operation asks for. `None` if the operation is not
+    /// a command, or if `drop-tables` finds no table.
     pub(super) fn change_of(&mut self, operation: &Operation) -> Option<RecordChange> {
         let count = operation.count();
         Some(match operation.action {
@@ -90,7 +105,11 @@ impl Cluster {
             },
             Action::ScaleTimings => {
                 let scaled = |percent| self.ctx.first_scenario.scaled(percent).cluster_settings();
-                // All scaled settings, because an earlier command may not have arrived yet.
+                // The command sets every setting that `scale-timings` scales, even one that has the
+                // right value at the moment. Otherwise an earlier command that is still on its way
+                // could change that setting afterwards. To list all these settings, they are
+                // compared with a copy that is scaled to 0 percent, in which each of them differs.
+                // See the scenario `timings-taken-back`.
                 RecordChange::Configure(scaled(operation.percent()).changes_since(&scaled(0)))
             }
             Action::DropTables => {
@@ -101,7 +120,8 @@ impl Cluster {
                     .filter(|(id, _)| operation.table.is_none_or(|first| *id >= first))
                     .take(count as usize)
                     .map(|(id, _)| id);
-                // The driver refuses an id that does not exist.
+                // If the operation names a table that does not exist, the command is sent anyway,
+                // so that the driver reports the error.
                 let first = oldest.next().or(operation.table)?;
                 RecordChange::DropTables(first..=oldest.last().unwrap_or(first))
             }
@@ -129,6 +149,8 @@ impl Cluster {
         })
     }
 
+    /// Whether the cluster record has a replica that has begun to move to another node, and has not
+    /// arrived yet.
     fn has_moves(&self) -> bool {
         self.catalog
             .record()
@@ -137,7 +159,9 @@ impl Cluster {
             .any(|assignment| !assignment.pending.is_empty())
     }
 
-    /// Completes the moves of replicas when their time is over.
+    /// The operation `move-assignments` starts to move replicas to other nodes. Once its duration
+    /// is over, this sends the driver a command which says that the replicas have arrived. The
+    /// cluster calls this function periodically.
     pub(super) fn finish_moves(&mut self) {
         if self.ctx.now >= self.moves_end_at {
             self.moves_end_at = self.ctx.now + FINISH_RETRY;
@@ -152,7 +176,9 @@ impl Cluster {
         }
     }
 
-    /// Makes the catalog of a driver that of clients and observers.
+    /// Copies a driver's catalog (its tables, members and settings) to `self.catalog`, where
+    /// clients and observers read it. The simulation is then adapted to the new catalog: new groups
+    /// count as unserved until a node serves them, added nodes start, and removed nodes stop.
     pub(super) fn adopt_catalog(&mut self, driver: usize) {
         let new = self.drivers[driver].running.as_ref().map(Driver::catalog);
         let Some(new) = new
@@ -161,9 +187,12 @@ impl Cluster {
         else {
             return;
         };
-        // A replaced driver can believe that it is active, for example after a pause. Its older
-        // record does not count.
-        let is_of_active_driver = self.drivers.iter().any(|other| {
+        // A replaced driver can believe that it is still active, for example after a pause. Copying
+        // its older cluster record would make the simulation undo later commands, for example by
+        // stopping a node that was added since. So the cluster keeps its catalog if an active
+        // driver that is not paused uses that catalog too, and if the record of `driver` adds
+        // nothing to it. The scenario `longer-leases-during-split` reaches this.
+        let active_driver_has_current = self.drivers.iter().any(|other| {
             other.is_active()
                 && !other.mailbox.is_paused()
                 && other
@@ -171,7 +200,7 @@ impl Cluster {
                     .as_ref()
                     .is_some_and(|other| Arc::ptr_eq(other.catalog(), &self.catalog))
         });
-        if is_of_active_driver
+        if active_driver_has_current
             && new.record().merge(self.catalog.record()) == *self.catalog.record()
         {
             return;
@@ -194,14 +223,16 @@ impl Cluster {
         }
         for (name, state) in new.members().iter() {
             let was_out = matches!(old.members().get(name), None | Some(MemberState::Removed));
-            if was_out != (state == MemberState::Removed) {
+            let is_out = state == MemberState::Removed;
+            if was_out != is_out {
                 let index = self.node_named(name);
                 self.ctx.schedule(self.ctx.now, Event::MemberChanged(index));
             }
         }
     }
 
-    /// The index of a node. Creates its machine if the name is new.
+    /// Returns the index of the node with this name. If the name is new, it first adds a node that
+    /// is down and whose clock has no offset.
     fn node_named(&mut self, name: &NodeName) -> usize {
         let index = self.names.add_node(name);
         if index == self.nodes.len() {

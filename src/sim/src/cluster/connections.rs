@@ -1,8 +1,12 @@
-//! Simulated connections between a [`Driver`](leasehold_driver::Driver) and a
-//! [`Node`](leasehold_node::Node).
+//! Simulated TCP connections between a [`Driver`](leasehold_driver::Driver) and a
+//! [`Node`](leasehold_node::Node). They carry the offers, the answers, the leases and the
+//! heartbeats as encoded packets. This file only transports the bytes, and `packets.rs` passes them
+//! to the processes.
 //!
-//! A connection delivers packets in order until it is closed. Each direction takes a bounded number
-//! of bytes at a time.
+//! A connection delivers packets in order until it is closed. As with a socket buffer, only a
+//! limited number of bytes can be under way in each direction, and a sender has to wait when there
+//! is no *room* for more. Each end is closed separately, so one process can still use a connection
+//! that the other has closed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +19,7 @@ use crate::cluster::context::Context;
 use crate::cluster::event::ConnectionEvent;
 use crate::cluster::network::Network;
 
-/// All connections.
+/// All connections between nodes and drivers that are still open at one end or at both.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     connections: BTreeMap<ConnectionId, Connection>,
@@ -30,21 +34,28 @@ struct Connection {
     node: usize,
     to_node: Channel,
     to_driver: Channel,
-    /// Time at which the driver's timer is due.
+    /// The time of the latest [`ConnectionEvent::DriverTimer`] that was scheduled for this
+    /// connection.
     timer_at: Option<ClusterTime>,
 }
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
 struct Channel {
-    /// Arrival time of the last packet that was sent.
+    /// The arrival time of the last packet that was sent. Later packets don't arrive before it,
+    /// which keeps them in order.
     last_arrival: ClusterTime,
     /// Number of bytes that were sent and have not arrived.
     in_flight: usize,
-    /// Packets that wait until the link works.
+    /// Packets that could not be sent because a fault blocks the network link. They are sent in
+    /// this order once the link works again.
     waiting: VecDeque<Vec<u8>>,
-    /// Whether the sender has had no room while the link was blocked. It continues when the next
-    /// packet arrives.
+    /// Whether the sender must be woken when the next packet arrives, even if the channel has room
+    /// by then.
+    ///
+    /// A sender stops sending when too many of its packets are in `waiting`. Once the link works
+    /// again, [`Connections::retransmit`] empties `waiting` without involving the sender. It sets
+    /// this flag if the channel had no room before, so that the sender learns that it can go on.
     was_full_while_blocked: bool,
     /// Whether the receiver has closed the connection.
     is_closed: bool,
@@ -77,18 +88,20 @@ impl Connections {
         self.last_id
     }
 
-    /// An id for a connection that is not on the network.
+    /// Reserves an id for a connection whose bytes bypass the simulated network. The `zombie-node`
+    /// fault uses such a connection.
     pub(crate) fn unused_id(&mut self) -> ConnectionId {
         self.last_id += 1;
         self.last_id
     }
 
-    /// The connection that a node has to a driver.
+    /// The connection from a node to a driver, unless the node has closed it.
     pub(crate) fn at_node(&self, node: usize, driver: usize) -> Option<ConnectionId> {
         self.at_nodes.get(&(node, driver)).copied()
     }
 
-    /// Indexes of the node and of the driver, if the connection is open at this end.
+    /// Returns the indexes of a connection's node and driver, or `None` if the process `at` has
+    /// closed its end.
     pub(crate) fn ends(&self, id: ConnectionId, at: Process) -> Option<(usize, usize)> {
         let connection = self
             .connections
@@ -121,7 +134,9 @@ impl Connections {
         })
     }
 
-    /// Whether a connection takes more bytes from one end.
+    /// Whether the connection can take another packet from the process `from`. It can't if too many
+    /// bytes from that process have not arrived yet, or if too many of its packets wait for a
+    /// blocked link.
     pub(crate) fn has_room(&self, ctx: &Context, id: ConnectionId, from: Process) -> bool {
         self.connections
             .get(&id)
@@ -148,8 +163,9 @@ impl Connections {
         }
     }
 
-    /// Takes note that bytes have arrived at one end. Returns the other end if it had to wait for
-    /// that.
+    /// Records that `bytes` bytes have arrived at the process `at`. If the process at the other end
+    /// had to stop sending because the connection was full, returns that process. The caller must
+    /// wake it, so that it goes on sending.
     pub(crate) fn on_arrived(
         &mut self,
         ctx: &Context,
@@ -165,7 +181,8 @@ impl Connections {
         was_full.then(|| connection.peer(at))
     }
 
-    /// Sends blocked packets again, until one is blocked again.
+    /// Tries again to send the packets that wait for a blocked link. If the link is still blocked,
+    /// another attempt is scheduled.
     pub(crate) fn retransmit(
         &mut self,
         ctx: &mut Context,
@@ -185,7 +202,10 @@ impl Connections {
         }
     }
 
-    /// Closes a connection at one end. The other end detects it unless the link is cut.
+    /// Closes the end of a connection at the process `at`. The process at the other end notices
+    /// this after it has received the packets that are under way. If a fault blocks the link, or
+    /// earlier packets still wait to be sent again, that process is never told, and has to rely on
+    /// its own time-out.
     pub(crate) fn close(
         &mut self,
         ctx: &mut Context,
@@ -216,7 +236,9 @@ impl Connections {
         }
     }
 
-    /// Sets the timer of the driver's end, unless it is due earlier.
+    /// Wakes the driver at the time `when`, to send packets on this connection and check its
+    /// time-outs. Does nothing if the driver will be woken earlier anyway. The timer is at least a
+    /// millisecond away, so that simulated time always advances.
     pub(crate) fn set_driver_timer(
         &mut self,
         ctx: &mut Context,
@@ -264,8 +286,8 @@ impl Connection {
         }
     }
 
-    /// Puts a packet on the network. If the link is blocked, the packet waits, and the result is
-    /// false.
+    /// Schedules the arrival of a packet. Returns false if the link is blocked, in which case the
+    /// packet waits for the next attempt.
     fn transmit(
         &mut self,
         ctx: &mut Context,
@@ -277,6 +299,9 @@ impl Connection {
         let to = self.peer(from);
         let channel = self.channel_mut(to);
         let Some(delay) = network.draw_stream_delay(from, to, &mut ctx.rng) else {
+            // The link is blocked, for example by a `cut`. As in TCP, the packet is not lost: it
+            // stays first in line and is sent again. See the test
+            // `short_connection_loss_costs_no_lease_and_long_loss_times_out_on_both_sides`.
             channel.waiting.push_front(bytes);
             ctx.schedule_on_connection(
                 ctx.now + RETRANSMIT_DELAY,
@@ -285,6 +310,8 @@ impl Connection {
             return false;
         };
         if network.draw_corruption(from, to, &mut ctx.rng) {
+            // A `corrupt-packets` fault hits this packet, and the receiver has to detect the
+            // damage. See the test `corrupted_packets_are_detected_and_the_node_reconnects`.
             corrupt_packet(ctx, &mut bytes);
         }
         channel.last_arrival = channel.last_arrival.max(ctx.now + ctx.draw_delay() + delay);
@@ -300,7 +327,8 @@ impl Connection {
     }
 }
 
-/// Flips a bit, or truncates the packet.
+/// Damages a packet for the `corrupt-packets` fault. In 7 of 8 cases one bit is flipped, and
+/// otherwise the packet is cut short.
 fn corrupt_packet(ctx: &mut Context, bytes: &mut Vec<u8>) {
     let at = ctx.rng.random_range(0..8 * bytes.len().max(1));
     if ctx.rng.random_range(0..8) == 0 {

@@ -1,4 +1,6 @@
-//! State that all components of the simulated cluster share.
+//! The state that all components of the simulated cluster share. The network, the connections and
+//! the processes get a [`Context`] as an argument, so they can read the time, draw random numbers
+//! and schedule events without knowing the `Cluster`.
 
 use std::time::Duration;
 
@@ -11,28 +13,31 @@ use rand::{RngExt, SeedableRng};
 use crate::cluster::event::{ClusterEvent, ClusterOutput, ConnectionEvent, Event};
 use crate::cluster::queue::{EventQueue, TraceHash};
 
-/// The scenario, cluster time, the random generator, the event queue, the trace and the outputs.
+/// The time, the random generator, the event queue and the outputs of a simulated cluster.
 ///
-/// A trace depends on the order of random draws and of queued events: components must not change
-/// it.
+/// Take care when you change the order in which the simulator draws random numbers or queues
+/// events. The same seed then gives different events, so a seed that was saved to reproduce a bug
+/// may not reproduce it.
 pub(crate) struct Context {
+    /// The scenario with the current settings, which commands can change during a run.
     pub scenario: Scenario,
     /// The scenario at the start, without the later changes of its settings.
     pub first_scenario: Scenario,
-    /// Cluster time at the start.
     pub started_at: ClusterTime,
-    /// Time of the current event.
+    /// The true time of the event that is being handled. The clocks of the processes can differ
+    /// from it.
     pub now: ClusterTime,
     pub rng: ChaCha8Rng,
     pub queue: EventQueue<Event>,
     pub trace: TraceHash,
-    /// Outputs of the current step, in order.
+    /// The outputs that the cluster has produced and not yet returned to its caller, oldest first.
     pub outputs: Vec<ClusterOutput>,
 }
 
 impl Context {
-    /// The context of a cluster that starts at a time. `salt` is mixed into the seed of the
-    /// scenario.
+    /// Creates the context of a cluster that starts at `started_at`. `salt` is mixed into the
+    /// scenario's seed, so that a run which continues an earlier one can draw other random numbers
+    /// than that run did.
     pub(crate) fn new(scenario: Scenario, started_at: ClusterTime, salt: u64) -> Self {
         let seed = scenario.seed ^ salt.rotate_left(32);
         Self {
@@ -47,13 +52,13 @@ impl Context {
         }
     }
 
-    /// Queues an event.
     pub(crate) fn schedule(&mut self, at: ClusterTime, event: Event) {
         self.queue.push(at, event);
     }
 
-    /// Queues an event of a connection. Most events are of this kind, and they are cheaper to pass
-    /// than an [`Event`].
+    /// Does the same as [`Self::schedule`], for an event of a connection. It exists for speed: most
+    /// events are of this kind, and a [`ConnectionEvent`] is cheaper to pass as an argument than a
+    /// whole [`Event`].
     pub(crate) fn schedule_on_connection(&mut self, at: ClusterTime, event: ConnectionEvent) {
         self.queue.push(at, Event::Connection(event));
     }
@@ -63,7 +68,7 @@ impl Context {
         self.outputs.push(ClusterOutput::Event(event));
     }
 
-    /// Draws the delay of a message.
+    /// Draws the normal network delay of a message, without the effects of any fault.
     pub(crate) fn draw_delay(&mut self) -> Duration {
         let network = &self.scenario.network;
         Duration::from_micros(
@@ -72,7 +77,7 @@ impl Context {
         )
     }
 
-    /// Draws the id of a node's incarnation.
+    /// Draws the new id that a node gets when it starts.
     pub(crate) fn draw_node_id(&mut self) -> NodeId {
         NodeId::from_halves(self.rng.random(), self.rng.random())
     }

@@ -1,4 +1,12 @@
-//! Events that the cluster processes, and the outputs of its steps.
+//! The types that go into and come out of a step of the simulated cluster.
+//!
+//! An [`Event`] waits in the queue until its time has come, for example the arrival of a message or
+//! the tick of a driver. Handling it gives a list of [`ClusterOutput`]s. Some of these ask the
+//! caller to do something with the store. Others contain a [`ClusterEvent`], which tells observers
+//! such as the checker what has happened.
+//!
+//! The `digest` functions add an event to the hash by which two runs are compared. Their numbers
+//! only tell the kinds of events apart, but changing one changes the hash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,23 +39,27 @@ use serde_json::{Map, Value};
 use crate::cluster::queue::TraceHash;
 use crate::cluster::serving::{Guard, ServingStart};
 
-/// An event in the queue. `index` is that of a node or driver, from 0.
+/// Something that will happen in the simulated cluster, and waits in the queue until then. `index`
+/// is the index of a node or driver, counted from 0.
 ///
-/// An event for a process carries the `id` of a node, the `generation` of a driver or the
-/// `incarnation` of the store. If the process has restarted since, the event is dropped.
+/// Many events are meant for one incarnation of a process, and are dropped if the process has
+/// stopped or restarted since. The field `id` identifies the incarnation of a node. For a driver or
+/// the store, the field `incarnation` is a number that grows with each restart.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)] // Fields have the same meaning in all variants.
+#[allow(missing_docs)] // The comment on the enum explains the fields that the variants share.
 pub enum Event {
-    /// An input arrives at a driver.
+    /// An input arrives at a driver, such as a reply of the store or a change that its watch
+    /// reports.
     Driver {
         index: usize,
-        generation: u64,
+        incarnation: u64,
         input: messages::Input,
     },
-    /// Periodic tick of a driver.
-    Tick { index: usize, generation: u64 },
-    /// A driver continues a long task.
-    NextSlice { index: usize, generation: u64 },
+    /// A driver's tick is due, at which it looks for leases to grant or renew.
+    Tick { index: usize, incarnation: u64 },
+    /// A driver computes, for some more groups, which nodes have their replicas. It splits this
+    /// work into slices, so that it can handle other inputs in between.
+    NextSlice { index: usize, incarnation: u64 },
     /// A driver's request arrives at the store.
     Request(StoreCall),
     /// The store sends the reply to a request.
@@ -56,7 +68,8 @@ pub enum Event {
         call: CallId,
         reply: StoreReply,
     },
-    /// All revisions up to this one are durable.
+    /// The store has synced all revisions up to `revision` to its disk, so a crash can't lose them
+    /// any more.
     Synced {
         incarnation: u64,
         revision: Revision,
@@ -68,25 +81,27 @@ pub enum Event {
     },
     /// The store restarts after a crash.
     StoreUp,
-    /// A list of inputs arrives at a node's replica.
+    /// Inputs arrive at a node's replica, such as an offer or the order to give up a lease.
     Node {
         index: usize,
         id: NodeId,
         inputs: Vec<replica::Input>,
     },
-    /// A node's requests to these groups end.
+    /// The operation `long-requests` is over, so the node ends its open request for each of these
+    /// groups.
     RequestsEnd {
         index: usize,
         id: NodeId,
         groups: Vec<GroupId>,
     },
-    /// A stored batch arrives at a node.
+    /// A stored batch arrives at a node that watches the store.
     Watch {
         index: usize,
         id: NodeId,
         batch: WatchedBatch,
     },
-    /// A node learns that it has received all batches stored before a time.
+    /// A node that watches the store learns that it has received all batches that were stored
+    /// before `time`. Ignite calls this time the *safe time*.
     Progress {
         index: usize,
         id: NodeId,
@@ -94,55 +109,65 @@ pub enum Event {
     },
     /// An event of a connection between a driver and a node.
     Connection(ConnectionEvent),
-    /// Periodic requests of clients.
+    /// The simulated clients send their next round of requests.
     ClientRequests,
-    /// Periodic reports of the nodes that watch the store.
+    /// The nodes that watch the store send their periodic reports to the drivers.
     NodeReports,
-    /// Periodic [`Progress`](Self::Progress) for all nodes, and check of their membership.
+    /// The simulator's periodic housekeeping is due. The simulator looks for leases that have
+    /// expired, and completes the moves of replicas between nodes. If the nodes watch the store, as
+    /// in Ignite, it also checks which nodes are reachable, and sends them a
+    /// [`Progress`](Self::Progress).
     SafeTime,
     /// The operation with this index in the scenario is due.
     Operation(usize),
-    /// A node starts.
+    /// The node with this index starts, unless it is already up or was removed.
     NodeUp(usize),
-    /// A node crashes.
+    /// The node with this index crashes, unless the scenario's `heal` has ended all faults.
     NodeDown(usize),
-    /// A node announces its stop. It comes back after the downtime, with another release if one is
-    /// given.
+    /// A node begins a planned stop, unless the scenario's `heal` has ended all faults. The node
+    /// starts again `downtime` after it has stopped. If `exchange_version` is given, the restarted
+    /// node supports the exchange up to that version.
     NodeLeaves {
         index: usize,
         downtime: Duration,
         exchange_version: Option<Version>,
     },
-    /// The membership service detects that a node has started.
+    /// The simulated membership service, which tells Ignite's drivers which nodes are up, detects
+    /// that a node has started.
     Joined { index: usize, id: NodeId },
-    /// The membership service detects that a node is down.
+    /// The simulated membership service, which tells Ignite's drivers which nodes are up, detects
+    /// that a node has stopped.
     Left { index: usize, id: NodeId },
-    /// A driver starts.
+    /// The driver with this index starts, unless it is already up, or runs on a node that is down.
     DriverUp(usize),
-    /// A process stops. Its next start is with another release.
+    /// A process stops for an upgrade. From its next start on, it supports the exchange up to
+    /// `exchange_version`.
     Upgraded {
         process: Process,
         exchange_version: Version,
     },
-    /// The pause of a process may have ended.
+    /// A pause of this process is due to end. The process stays paused if another pause has
+    /// extended it.
     Resumed(Process),
-    /// A network fault may have ended.
+    /// The duration of a fault is over. The network removes the link faults that have ended, and
+    /// delivers the store's watch events that these faults have held back.
     FaultExpired,
-    /// A command arrives at a driver.
+    /// An operator's command, such as a drain, arrives at a driver.
     Command {
         index: usize,
-        generation: u64,
+        incarnation: u64,
         id: CommandId,
         command: Box<AdminCommand>,
     },
     /// A node starts because it was added, or stops because it was removed.
     MemberChanged(usize),
-    /// All faults end.
+    /// The scenario's `heal` time has come, at which all faults end.
     Heal,
 }
 
 impl Event {
-    /// The process that handles the event. `None` for events that a paused process does not delay.
+    /// The process that has to be running to handle this event. While that process is paused, the
+    /// event waits. `None` if no pause delays the event.
     #[inline]
     pub(crate) fn process(&self) -> Option<Process> {
         match self {
@@ -160,8 +185,9 @@ impl Event {
         }
     }
 
-    /// Whether the event may change which groups any node serves. This includes a periodic event,
-    /// for leases that expire.
+    /// Whether the cluster must find out again, after this event, which groups each node serves.
+    /// The periodic [`SafeTime`](Self::SafeTime) is included because leases expire without an event
+    /// of their own.
     pub(crate) fn may_change_serving(&self) -> bool {
         matches!(
             self,
@@ -176,23 +202,23 @@ impl Event {
         )
     }
 
-    /// Adds the event to the trace hash.
+    /// Adds the kind of the event and its main fields to the hash by which two runs are compared.
     pub(crate) fn digest(&self, hash: &mut TraceHash) {
         match self {
             Self::Driver {
                 index,
-                generation,
+                incarnation,
                 input,
             } => {
-                hash.add_words(&[1, *index as u64, *generation]);
+                hash.add_words(&[1, *index as u64, *incarnation]);
                 digest_driver_input(input, hash);
             }
-            Self::Tick { index, generation } => hash.add_words(&[2, *index as u64, *generation]),
-            Self::NextSlice { index, generation } => {
-                hash.add_words(&[31, *index as u64, *generation]);
+            Self::Tick { index, incarnation } => hash.add_words(&[2, *index as u64, *incarnation]),
+            Self::NextSlice { index, incarnation } => {
+                hash.add_words(&[31, *index as u64, *incarnation]);
             }
             Self::Request(call) => {
-                hash.add_words(&[3, call.driver as u64, call.generation, call.id]);
+                hash.add_words(&[3, call.driver as u64, call.incarnation, call.id]);
                 if let StoreRequest::Write(write) = &call.request {
                     hash.add_words(&[
                         write.delta_log.snapshot_revision(),
@@ -233,7 +259,7 @@ impl Event {
                 call,
                 reply,
             } => {
-                let call = [call.driver as u64, call.generation, call.id];
+                let call = [call.driver as u64, call.incarnation, call.id];
                 hash.add_words(&[14, *incarnation]);
                 hash.add_words(&call);
                 digest_reply(reply, hash);
@@ -246,7 +272,7 @@ impl Event {
                 hash.add_words(&[16, *incarnation, event.revision]);
             }
             Self::StoreUp => hash.add_word(17),
-            Self::Resumed(process) => hash.add_words(&[18, number(*process)]),
+            Self::Resumed(process) => hash.add_words(&[18, process_number(*process)]),
             Self::FaultExpired => hash.add_word(19),
             Self::Command { index, id, .. } => hash.add_words(&[20, *index as u64, *id]),
             Self::MemberChanged(index) => hash.add_words(&[30, *index as u64]),
@@ -254,7 +280,7 @@ impl Event {
             Self::Upgraded {
                 process,
                 exchange_version,
-            } => hash.add_words(&[23, number(*process), *exchange_version as u64]),
+            } => hash.add_words(&[23, process_number(*process), *exchange_version as u64]),
             Self::Connection(event) => event.digest(hash),
             Self::ClientRequests => hash.add_word(24),
             Self::NodeReports => hash.add_word(25),
@@ -262,7 +288,8 @@ impl Event {
     }
 }
 
-fn number(process: Process) -> u64 {
+/// A number that is different for each process, for the hash of the events.
+fn process_number(process: Process) -> u64 {
     match process {
         Process::Store => 0,
         Process::Driver(index) => 1 + 2 * index as u64,
@@ -359,14 +386,14 @@ fn digest_node_input(input: &replica::Input, hash: &mut TraceHash) {
     });
 }
 
-/// An event of a connection between a driver and a node. `at` is the process at the end where it
-/// happens.
+/// An event of a connection between a driver and a node. `at` is the process at whose end it
+/// happens, `to` is the receiver of the packets, and `driver` is the index of the driver.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)] // Fields have the same meaning in all variants.
+#[allow(missing_docs)] // The comment on the enum explains the fields that the variants share.
 pub enum ConnectionEvent {
-    /// The timer of the node with this index is due.
+    /// The node with this index wakes up to do its periodic work and to send packets.
     NodeTimer { index: usize },
-    /// The driver's timer of a connection is due.
+    /// A driver wakes up to send packets on a connection and to check its time-outs.
     DriverTimer {
         connection: ConnectionId,
         driver: usize,
@@ -376,13 +403,13 @@ pub enum ConnectionEvent {
         connection: ConnectionId,
         driver: usize,
     },
-    /// A packet arrives.
+    /// The bytes of a packet arrive at one end. A fault may have corrupted them.
     Packet {
         connection: ConnectionId,
         at: Process,
         bytes: Vec<u8>,
     },
-    /// Blocked packets are sent again.
+    /// The packets that wait for a blocked link are sent again, if the link works by now.
     Retransmit {
         connection: ConnectionId,
         to: Process,
@@ -422,15 +449,15 @@ impl ConnectionEvent {
     }
 }
 
-/// A stored batch as nodes receive it.
+/// A stored batch, in the form in which the store sends it to the nodes that watch it.
 #[derive(Clone, Debug)]
 pub struct WatchedBatch {
-    /// The leases, and the changes since the previous batch.
+    /// All leases of the batch, and how they differ from those of the previous batch.
     pub update: Arc<LeaseUpdate>,
 }
 
 impl WatchedBatch {
-    /// Groups whose lease a node has accepted.
+    /// The groups for which this batch has an accepted lease of the node with this id.
     pub(crate) fn held_by(&self, id: NodeId) -> Vec<GroupId> {
         let batch = &self.update.batch;
         let is_held =
@@ -444,17 +471,18 @@ impl WatchedBatch {
     }
 }
 
-/// Actions and events returned by `Cluster::handle`. The caller, a
-/// simulator or the daemon, carries out the actions.
+/// An output of a step of the cluster. The cluster has no stored data of its own, so most variants
+/// ask the caller (a `Simulation` or the daemon) to do something with the store.
 #[derive(Debug)]
 pub enum ClusterOutput {
     /// Execute the request, then call
     /// [`complete_store_call`](crate::cluster::Cluster::complete_store_call).
     Store(StoreCall),
-    /// Simulate a crash of the store that loses all later revisions.
+    /// The store has crashed. Discard all revisions after this one, because they were not synced.
     StoreCrashed(Revision),
-    /// Write the current leases to the store as a concurrent writer would. The drawn number decides
-    /// whether one lease is denied and whether the write is a delta.
+    /// Write the current leases to the store once more, to simulate a writer that is not a driver.
+    /// The field is a random number, which decides whether that writer denies one of the leases,
+    /// and whether it stores a delta or a snapshot.
     ConcurrentWrite(u64),
     /// Compact the store's history up to this revision.
     Compact(Revision),
@@ -462,85 +490,100 @@ pub enum ClusterOutput {
     RestoreStore(Revision),
     /// Delete the keys with this prefix.
     DeleteKeys(String),
-    /// Damage the value of a key with this prefix. The number selects the key and the damage.
+    /// Damage the stored value of one key with this prefix. The second field is a random number,
+    /// which selects the key and the kind of damage.
     DamageKey(String, u64),
-    /// Key statistics of a simulated node for the last window.
+    /// The key statistics of a simulated node, for the period of measurement that has just ended.
     Load(Arc<KeySnapshot>),
     /// An event for observers. Needs no action.
     Event(ClusterEvent),
 }
 
-/// An event for observers, logs and counters.
+/// Something that has happened in the cluster, reported to observers such as the checker, the
+/// transcript and the daemon's log.
 #[derive(Clone, Debug)]
 pub enum ClusterEvent {
-    /// An event of the driver with this index.
+    /// The driver with this index reports something, for example that it has become active or has
+    /// stored a batch.
     Driver(usize, DriverEvent),
     /// A node started with a new id.
     NodeUp(Incarnation),
-    /// A node stopped.
+    /// A node has crashed, or has finished a planned stop.
     NodeDown(NodeName),
-    /// Tables with this number of groups were created.
+    /// Tables were created, which have this many groups in total.
     TablesCreated(usize),
-    /// Tables with this number of groups were dropped.
+    /// Tables were dropped, which had this many groups in total.
     TablesDropped(usize),
-    /// A driver stopped.
+    /// The driver with this index has stopped, and has lost all its state.
     DriverDown(usize),
-    /// A driver started.
+    /// The driver with this index has started. It is not active yet.
     DriverUp(usize),
     /// The nodes that the driver with this index considers up have changed.
     Topology(usize, Topology),
-    /// The clock of the driver with this index has become wrong, or right again.
+    /// The driver with this index has found that its own clock is wrong, or that it is right again.
     DriverClock(usize, ClockState),
-    /// The driver with this index adds this offset to its machine's clock from now on.
+    /// From now on, the driver with this index gets the cluster time by adding this offset to its
+    /// machine's clock.
     DriverClockMoved(usize, SignedDuration),
-    /// The leases that the node with this index applies next are the first of another driver or
-    /// another term.
+    /// The node with this index is about to apply leases that come from another driver, or from
+    /// another term, than its previous leases.
     TermChanged(usize),
-    /// The node with this index and id has applied leases, with these changes since the last ones
-    /// that it had.
+    /// The node with this index and id has applied newer leases. The last field says how they
+    /// differ from the leases that the node had before.
     LeasesApplied(usize, NodeId, Arc<LeaseUpdate>, LeaseChanges),
     /// The node with this index has received an offer over a connection.
     OfferReceived(usize, LeaseGranted),
-    /// An operation was carried out.
+    /// An operation has begun. It is a fault or an operator's change, from the scenario or from a
+    /// request over HTTP.
     OperationExecuted(Box<Operation>),
-    /// All faults have ended.
+    /// The scenario's `heal` has ended all faults, so the cluster must now recover.
     Healed,
-    /// The node with this index answered an offer. Its replica is in the state of that moment.
+    /// The node with this index has accepted or declined an offer. Observers get this before the
+    /// node handles its next event, so they can compare the answer with the node's state.
     OfferAnswered(usize, LeaseGrantedResponse),
-    /// A node is ready for the leases after some others.
+    /// The successor in a handover reports that it is ready to take over some leases.
     Ready(Ready),
-    /// The node with this index and id is done with the leases that expire until a time.
+    /// The node with this index and id has sent Done: it promises never again to use its leases
+    /// that expire at or before this time. The driver can then grant these groups to other nodes
+    /// without waiting for the maximum skew.
     Done(usize, NodeId, HybridTimestamp),
-    /// A holder requests that its lease is not prolonged.
+    /// A holder asks the driver to stop renewing one of its leases.
     StopRequested(StopProlongation),
-    /// The node with this index has given guards that clients keep until a time.
+    /// For the operation `long-requests`, the node with this index has given out these guards. The
+    /// clients keep them until the given time.
     LongRequests(usize, Vec<(GroupId, Guard)>, ClusterTime),
-    /// The node with this index has begun requests that end at the deadlines of these guards.
+    /// For the operation `timed-requests`, the node with this index has given out these guards.
+    /// Each request ends by itself at the deadline of its guard.
     TimedRequests(usize, Vec<(GroupId, Guard)>),
     /// All drivers were stopped, and start again with a new generation of the cluster.
     NewGeneration,
-    /// A node has a new state.
+    /// The cluster record has a new state for this node, for example because it is being drained or
+    /// was removed.
     MemberState(NodeName, MemberState),
-    /// An operation of the scenario was refused, for this reason.
+    /// An operation of the scenario has sent a command to a driver, and that command has failed.
+    /// The text names the operation and the error.
     OperationRefused(String),
-    /// Some groups have other replicas.
+    /// Replicas of some groups have moved to other nodes.
     ReplicasMoved,
-    /// The node with this index has accepted a driver with the wrong store.
+    /// The node with this index has stayed connected to a driver of another cluster, or of an
+    /// earlier generation. That is a bug, which the checker reports.
     StrayDriverFollowed(usize),
-    /// These settings have changed, to these values.
+    /// Settings of the cluster have changed. The map has the new value of each of them.
     SettingsChanged(Map<String, Value>),
-    /// A command was answered.
+    /// The command with this id has succeeded or failed. `leasehold run` passes the answer on to
+    /// the HTTP client that has sent the command.
     Answered(CommandId, Answer),
-    /// Nodes serve groups that no node served before this event.
+    /// Nodes have begun to serve these groups, which were unserved until now.
     ServingStarted(Vec<ServingStart>),
     /// A [measured outage](crate::cluster::outages) has begun, changed or ended.
     Outage(Arc<OutageRecord>),
-    /// A connection of this node was closed.
+    /// A connection between this node and a driver was closed, for this reason.
     Disconnected(NodeName, CloseReason),
-    /// A message was lost.
+    /// The network has lost a message from the first process to the second.
     MessageLost(Process, Process),
-    /// The watch of a process could not resume after a compaction, so the process read the stored
-    /// leases again.
+    /// History compaction has deleted revisions that this process had not yet received from its
+    /// watch of the store. The process gets the current state instead: a node the latest batch, and
+    /// a driver the current epoch.
     WatchResynced(Process),
 }
 

@@ -1,4 +1,8 @@
-//! [`Leaders`]: stands in for the elections of the replication groups.
+//! Decides which replica leads each group, for the model `ignite-3`.
+//!
+//! In Ignite, the replicas of a partition elect a leader with Raft. That matters for an offer,
+//! because a node that is not the leader declines it and names the leader. The simulator does not
+//! run Raft. It only lets an election take time, and then draws the winner.
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
@@ -9,12 +13,13 @@ use leasehold_metadata::catalog::Catalog;
 
 use crate::cluster::context::Context;
 
-/// The leaders of the groups that are not led by their first replica.
+/// The Raft leader of each group. A group without an entry is led by its first replica.
 #[derive(Debug, Default)]
 pub(super) struct Leaders(GroupMap<NodeName>);
 
 impl Leaders {
-    /// Each holder that has a replica leads its group.
+    /// The leaders of a cluster that starts with existing leases: the holder of each lease leads
+    /// its group, if it has a replica of that group.
     pub(crate) fn of_holders(catalog: &Catalog, leases: &LeaseBatch) -> Self {
         let holders = leases.rows().iter().map(|row| {
             (
@@ -37,11 +42,13 @@ impl Leaders {
         self.0.remove(&group);
     }
 
-    /// The leader of a group; `None` during an election and if all replicas are away.
+    /// Returns the node whose replica is the Raft leader of a group, or `None` during an election
+    /// and if all replicas are away. A node is *away* if it is down or about to stop. `away_since`
+    /// takes the name of a node, and returns the time since which that node is away, or `None` if
+    /// it is not away.
     ///
-    /// A leader stays until it is away or another node takes the leadership. Any replica that is up
-    /// can win the election. `away_since` returns since when a node is down or about to stop;
-    /// `None` if it is up.
+    /// No event is scheduled for an election. Instead, if the leader has been away for as long as
+    /// an election takes, this call draws the next leader from the replicas that are not away.
     pub(crate) fn get(
         &mut self,
         ctx: &Context,

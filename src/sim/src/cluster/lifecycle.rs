@@ -1,4 +1,10 @@
-//! Starts, stops and upgrades of processes, and their membership in the cluster.
+//! Starts, stops and upgrades nodes and drivers. A node that crashes leaves its leases to expire. A
+//! node that is stopped as planned hands them over first, if the model has handovers.
+//!
+//! For the model `ignite-3`, this file also simulates the *membership service*. It notices after a
+//! delay that a node has started or is unreachable, and sends the drivers the *topology*, which is
+//! the list of the nodes that are up. In the model `leasehold`, the drivers find that out from
+//! their connections.
 
 use std::time::Duration;
 
@@ -15,13 +21,17 @@ use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::process::{PlannedRestart, report_interval};
 
 impl Cluster {
+    /// Starts a node under a new id, with the driver that runs on it, if any. Does nothing if the
+    /// node is up or was removed from the cluster.
     pub(super) fn start_node(&mut self, index: usize) {
         if self.nodes[index].id().is_some() || !self.is_member(index) {
             return;
         }
         if self.ctx.scenario.world_rules().elects_any_replica {
-            // A leader is elected when it is looked up, which must happen while this node is still
-            // down.
+            // The simulator only replaces the Raft leader of a group when `leader` is called for
+            // that group while the leader is away. So call it for all groups while this node is
+            // still down. Otherwise the node would go on leading its groups as if it had never been
+            // away.
             for group in self.catalog.groups().collect::<Vec<_>>() {
                 self.leader(group);
             }
@@ -31,6 +41,10 @@ impl Cluster {
         }
         let mut id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
+        // A node that can't continue under its id, for example because cluster time went back,
+        // gives up its leases and takes a new id while its process keeps running. The new id then
+        // shares one half with the old id, so drivers can tell that the process has not restarted.
+        // The scenario `single-driver-sets-clock-back` reaches this.
         match node.given_up_id.take() {
             Some(previous) => id = previous.next_in_process(id.halves().1),
             None => node.restarted_at = Some(self.ctx.now),
@@ -49,12 +63,15 @@ impl Cluster {
         }
     }
 
-    /// Stops a node as an injected fault.
+    /// Stops a node at once, and counts that as an injected fault. The checker then accepts an
+    /// outage that results from the stop.
     pub(super) fn crash_node(&mut self, index: usize) {
         self.nodes[index].stops += u64::from(self.nodes[index].id().is_some());
         self.stop_node(index);
     }
 
+    /// Stops a node at once, with the driver that runs on it, if any. Unlike [`Self::crash_node`],
+    /// this does not count as an injected fault.
     pub(super) fn stop_node(&mut self, index: usize) {
         let Some(id) = self.nodes[index].id() else {
             return;
@@ -80,7 +97,9 @@ impl Cluster {
         }
     }
 
-    /// Adds a node to the topology, if it can be reached.
+    /// Tells the drivers that a node is up, unless the node has become unreachable since it
+    /// started. This simulates Ignite's membership service, from which the drivers of the model
+    /// `ignite-3` get their topology.
     pub(super) fn on_node_joined(&mut self, index: usize, id: NodeId) {
         let node = &mut self.nodes[index];
         if !node.on_joined(self.ctx.now, &self.network) {
@@ -91,7 +110,9 @@ impl Cluster {
         self.publish_topology();
     }
 
-    /// Removes a node from the topology.
+    /// Tells the drivers that a node is down, as Ignite's membership service would. Does nothing if
+    /// that service does not list the node under this id, for example because the node has already
+    /// joined again under a new one.
     pub(super) fn on_node_left(&mut self, index: usize, id: NodeId) {
         let node = &self.nodes[index];
         if self.topology.id_of(&node.name) == Some(id) {
@@ -100,8 +121,12 @@ impl Cluster {
         }
     }
 
-    /// A graceful restart, with another release if one is given. The node leaves the topology, and
-    /// stops when it is done with its leases. If the model has no handover, it stops at once.
+    /// Begins a planned restart of a node. The node announces its stop, and keeps running until its
+    /// leases have expired and its requests have ended. If the model has no handover, the node
+    /// stops at once.
+    ///
+    /// The node starts again `downtime` after it has stopped. If `exchange_version` is given, the
+    /// restarted node supports the exchange up to that version.
     pub(super) fn shut_down_node(
         &mut self,
         index: usize,
@@ -111,6 +136,8 @@ impl Cluster {
         let now = self.ctx.now;
         let node = &mut self.nodes[index];
         let exchange_version = exchange_version.unwrap_or(node.exchange_version);
+        // If a fault has already stopped the node, there is nothing to shut down, so only the
+        // node's next start is scheduled. The scenario `stalled-node-chosen-again` reaches this.
         let Some(id) = node.id() else {
             node.exchange_version = exchange_version;
             return self.ctx.schedule(now + downtime, Event::NodeUp(index));
@@ -127,7 +154,8 @@ impl Cluster {
         }
     }
 
-    /// Schedules the restart of a node as one of several. Returns when the next one may begin.
+    /// Schedules the restart of one node in a rolling restart or upgrade, at the time `at`. Returns
+    /// the time at which the node should be working again, so that the next node may stop.
     pub(super) fn schedule_restart(
         &mut self,
         index: usize,
@@ -136,8 +164,10 @@ impl Cluster {
         exchange_version: Option<Version>,
     ) -> ClusterTime {
         let timings = &self.ctx.scenario.timings;
-        let mut next_at = at + downtime + self.settling_time();
+        let mut next_at = at + downtime + self.startup_time();
         if self.ctx.scenario.rules().hands_over_leases {
+            // After announcing its stop, the node keeps running until its leases have expired, so
+            // its downtime begins that much later.
             next_at += timings.lease_interval + timings.max_skew;
             self.ctx.schedule(
                 at,
@@ -163,26 +193,30 @@ impl Cluster {
         next_at
     }
 
-    /// Whether a node is part of the cluster.
+    /// Whether the node with this index belongs to the cluster, whether it is up or down. A node
+    /// that was removed does not.
     #[doc(hidden)]
     pub fn is_member(&self, index: usize) -> bool {
         let node = &self.nodes[index];
-        // If the record has lost a node that runs, that node joins again.
+        // If the store has lost the write that added this node, the cluster record does not list
+        // the node. A node that is running will join the cluster again, so it still counts as a
+        // member.
         self.catalog
             .members()
             .get(&node.name)
             .map_or(node.id().is_some(), |state| state != MemberState::Removed)
     }
 
-    /// Indexes of the nodes that are part of the cluster.
     pub(super) fn member_indexes(&self) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|index| self.is_member(*index))
             .collect()
     }
 
-    /// Removes nodes from the topology that have been unreachable for too long. They join again,
-    /// under the same id, when they can be reached.
+    /// Simulates how Ignite's membership service, which tells the drivers which nodes are up,
+    /// detects failures. This only concerns nodes that watch the store. A node that has been
+    /// unreachable for the detection time is removed from the topology. It joins again under the
+    /// same id once it is reachable.
     pub(super) fn check_membership(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
@@ -198,7 +232,9 @@ impl Cluster {
         }
     }
 
-    /// Sends the periodic reports of the nodes that watch the store.
+    /// Lets each node that watches the store send its periodic report to the drivers, and schedules
+    /// the next round. The network delays of the reports come from a separate random generator, so
+    /// the reports change no other random choice.
     pub(super) fn send_node_reports(&mut self) {
         self.ctx.schedule(
             self.ctx.now + report_interval(&self.ctx.scenario),
@@ -221,9 +257,12 @@ impl Cluster {
         {
             return;
         }
-        // The first voter wins the first election with every seed.
-        let is_later = index > 0 && !self.had_active_driver && self.voters.host_of(0).is_some();
-        let delay = u32::from(is_later) * 2 * self.ctx.scenario.network.max_request();
+        // If the drivers run on nodes, as in Ignite, the simulation should always begin with driver
+        // 0 as the active one, whatever the seed. The other drivers therefore begin to read the
+        // store a little later, so that driver 0 wins the race for the first epoch.
+        let drivers_run_on_nodes = self.voters.host_of(0).is_some();
+        let starts_later = index > 0 && !self.had_active_driver && drivers_run_on_nodes;
+        let delay = u32::from(starts_later) * 2 * self.ctx.scenario.network.max_request();
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
         driver.start(
@@ -261,11 +300,12 @@ impl Cluster {
         }
     }
 
-    /// Schedules a restart of the drivers and then of the nodes, one after the other, with another
-    /// release. That is the order of docs/OPERATIONS.md.
+    /// Schedules a rolling upgrade of the processes in `target`. They restart one at a time, first
+    /// the drivers and then the nodes, which is the order that docs/OPERATIONS.md recommends.
     ///
-    /// Each waits until the previous process works again, and each driver also until another one
-    /// could take over. Returns when the last process works again.
+    /// Each process is scheduled to stop at the time at which the previous one should work again.
+    /// If the previous one is a driver, the takeover time is added. Returns the time at which the
+    /// last process should work again.
     pub(super) fn rolling_upgrade(
         &mut self,
         operation: &Operation,
@@ -275,7 +315,10 @@ impl Cluster {
         let downtime = operation.down();
         let timings = self.ctx.scenario.timings;
         let mut at = self.ctx.now;
-        // The first node that stops after a driver has to outlast its wait for lost leases.
+        // A driver that has just taken over lets no node serve a new lease until all leases that
+        // the store might have lost have expired. The first node that is upgraded after the drivers
+        // can't hand over its leases during that wait, so it stops late. The second node is
+        // therefore delayed by the same wait. See the scenario `upgrade-costs-nothing`.
         let mut driver_wait = Duration::ZERO;
         for index in 0..self.drivers.len() {
             let process = Process::Driver(index);
@@ -288,7 +331,7 @@ impl Cluster {
                     },
                 );
                 self.ctx.schedule(at + downtime, Event::DriverUp(index));
-                at = at + downtime + self.settling_time() + timings.takeover;
+                at = at + downtime + self.startup_time() + timings.takeover;
                 driver_wait = Waits::of(timings).expiry();
             }
         }
@@ -301,7 +344,8 @@ impl Cluster {
         at
     }
 
-    /// Stops a process whose next start is with another release.
+    /// Stops a process for an upgrade. From its next start on, it supports the exchange up to
+    /// `exchange_version`. Does nothing if the scenario's `heal` has already ended all faults.
     pub(super) fn upgrade(&mut self, process: Process, exchange_version: Version) {
         if self.healed_at.is_some() {
             return;
@@ -319,8 +363,9 @@ impl Cluster {
         }
     }
 
-    /// Time after its start until a node may have been granted leases.
-    pub(super) fn settling_time(&self) -> Duration {
+    /// The time that a process needs after its start to work again: a node has to join the cluster,
+    /// and the driver needs two ticks to grant it leases.
+    pub(super) fn startup_time(&self) -> Duration {
         let scenario = &self.ctx.scenario;
         scenario.failures.join + 2 * scenario.timings.tick
     }

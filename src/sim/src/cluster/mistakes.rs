@@ -1,7 +1,10 @@
-//! Operations that simulate the mistakes and repairs of operators.
+//! Simulates the mistakes and the repairs of operators. These are the operations `zombie-node`,
+//! `wrong-store` and `recreate-cluster`.
 //!
-//! A process that does not belong to the cluster runs the real code, but only for its handshakes,
-//! and these take no time.
+//! The first two need a process that does not belong to the cluster. A *zombie* is an old process
+//! of a node that has only hung, and wakes up after its replacement has started. A *stray driver*
+//! runs on the store of another cluster, or of an earlier generation. Both run the real code, but
+//! only for the handshake, which bypasses the network and takes no simulated time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +24,10 @@ use crate::cluster::event::{ClusterEvent, ClusterOutput};
 use crate::cluster::process::{exact_local_time, exact_wall_time};
 
 impl Cluster {
-    /// Lets the previous process of a node connect to the drivers again.
+    /// Lets the previous process of a node send its handshake to the drivers, as if that process
+    /// had only hung instead of stopping. The drivers must not mistake it for the node's current
+    /// process. Does nothing if the node has never stopped, or if its previous process has been
+    /// woken already.
     pub(super) fn wake_zombie(&mut self, index: usize) {
         let Some(mut zombie) = self.nodes[index].previous.take() else {
             return;
@@ -30,6 +36,8 @@ impl Cluster {
         let wall_clock = self.nodes[index].clock.read(self.ctx.now);
         zombie.on_wall_clock(now, wall_clock);
         for driver in 0..self.drivers.len() {
+            // A paused driver is skipped. It must not run, but `step_driver` below would make it
+            // handle the handshake at once.
             if self.drivers[driver].mailbox.is_paused() {
                 continue;
             }
@@ -48,9 +56,12 @@ impl Cluster {
         }
     }
 
-    /// Stops all drivers and deletes the leases and the record. They start again with a new
-    /// generation of the first record, as after `restore --longest-lease`.
+    /// Simulates the loss of the store, and the operator's repair with `restore --longest-lease`.
+    /// All drivers stop, and the leases and the cluster record are deleted. After `downtime`, the
+    /// drivers start a new generation with the cluster record from the start of the run.
     pub(super) fn recreate_cluster(&mut self, downtime: Duration) {
+        // The keys can't be deleted while the store is down, paused or full, so the operation is
+        // skipped.
         if !self.store.accepts_writes(self.ctx.now) {
             return;
         }
@@ -68,8 +79,9 @@ impl Cluster {
     }
 }
 
-/// Connects a node to a driver of the generation before the node's, or else of another cluster.
-/// Returns whether it stays connected.
+/// Runs the handshake between a node and a driver that has the wrong store. That driver belongs to
+/// the generation before the node's, or to another cluster if the node's generation is 0. Returns
+/// whether the node stays connected, which would be a bug.
 pub(super) fn follows_stray_driver(
     ctx: &Context,
     own: &Catalog,
@@ -94,7 +106,9 @@ pub(super) fn follows_stray_driver(
         .poll_transmit(now, exact_wall_time(ctx.now), index)
         .unwrap_or_default();
     endpoint.receive(driver_now, 0, &hello, &mut Vec::new());
-    // Only the `Welcome`: the node must not depend on the driver's refusal.
+    // The node gets only the driver's first packet, the `Welcome`. The driver's next packet would
+    // refuse the node. That packet is left out, to test that the node itself notices that the
+    // driver belongs to the wrong cluster or generation.
     node.on_received(
         now,
         index,

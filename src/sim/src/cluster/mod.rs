@@ -1,9 +1,11 @@
 //! A simulated cluster: drivers, nodes, a store process, the network between them, and their
-//! clocks.
+//! clocks. The drivers and the nodes run the real protocol code, so a lease goes through its whole
+//! life here, from the grant to the expiration. A [`Scenario`] describes the cluster, and its
+//! *operations* inject faults and make the changes that an operator would make.
 //!
-//! The cluster is deterministic and does no I/O. Time comes from an event queue, random numbers
-//! from a seed. Its caller, the simulator or the daemon, has the stored data and runs the event
-//! loop:
+//! The cluster is deterministic and does no I/O. Time comes from an event queue, and random numbers
+//! come from a seed. The caller, which is a [`Simulation`](crate::Simulation) or the daemon of
+//! `leasehold run`, has the stored data and runs the event loop:
 //!
 //! ```text
 //!   next_event ─► handle ─► ClusterOutput::Store ─► metastorage ─► complete_store_call
@@ -15,19 +17,31 @@
 //! returns:
 //!
 //! * [`process`]: drivers, nodes and the store process, with their clocks and pauses;
-//! * `network`: link faults, delays of messages, ordered streams from the store;
-//! * `connections`: connections between drivers and nodes that get their leases from a driver, not
-//!   from the store;
-//! * `leaders`: the leaders of the groups;
+//! * `network`: link faults, delays of messages, and ordered streams from the store;
+//! * `connections`: the connections over which drivers send leases to nodes;
+//! * `leaders`: which replica leads each group, as in Ignite;
 //! * `voters`: the nodes that run the store and the drivers, as in Ignite;
 //! * `clients`: requests to the leaseholders;
 //! * [`serving`] and [`outages`]: what the nodes really serve, and the outages that follow from it.
 //!
-//! The components share a `Context`. They own the rest of the state and don't use [`Cluster`],
-//! whose methods are here and in seven more files: `routing` (messages between components),
-//! `lifecycle` (start, stop, membership), [`operations`] (faults), `schedule` (their times),
-//! `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A
-//! [`Scenario`] describes a cluster and its operations.
+//! The components share a `Context`, own the rest of the state, and don't use [`Cluster`]. The
+//! methods of [`Cluster`] are in this file and in seven more:
+//!
+//! * `routing` passes the outputs of one process on to the others;
+//! * `packets` moves bytes between the connections and the processes at their ends;
+//! * `lifecycle` starts, stops and upgrades processes;
+//! * [`operations`] carries out the operations, and `schedule` decides when they run;
+//! * `mistakes` simulates the mistakes of operators;
+//! * `commands` sends an operator's commands to the drivers.
+//!
+//! A few words recur in all these files:
+//!
+//! * A *connected* node gets its leases from the drivers, as in the model `leasehold`. In the model
+//!   `ignite-3`, a node *watches* the store instead, and a simulated *membership service* tells the
+//!   drivers which nodes are up.
+//! * The *catalog* is the cluster record (tables, members and settings), together with the replicas
+//!   that follow from it.
+//! * A *continued run* is a `leasehold run` that starts on the store of an earlier one.
 
 #![deny(clippy::disallowed_types)]
 
@@ -91,24 +105,30 @@ use crate::cluster::process::{
 use crate::cluster::serving::{Guard, ServingState};
 use crate::cluster::voters::Voters;
 
-/// Mixed into the seed of a new cluster. Any value would work, but another one would change the
-/// events of every seed.
+/// A constant that is mixed into the scenario's seed when a cluster starts on an empty store. Its
+/// value has no meaning, but if you change it, every seed gives different events.
 const NEW_CLUSTER_SALT: u64 = 1_774_000_000_000_000;
 
-/// Maximum number of events of one [`Cluster::step_until`].
+/// Maximum number of events that one call of [`Cluster::step_until`] handles, so that the daemon
+/// can do other work in between.
 const MAX_EVENTS_PER_STEP: usize = 64;
 
 /// The drivers, nodes and network of a [`Simulation`](crate::Simulation).
 pub struct Cluster {
     ctx: Context,
-    /// Generator for node reports, so that they don't change other draws.
+    /// Draws the delays and losses of the nodes' periodic reports. With a separate generator, the
+    /// number of reports does not change any other random choice.
     report_rng: ChaCha8Rng,
-    /// Generator for the delays of reads of the cluster record, so that they don't change other
-    /// draws.
+    /// Draws the delays and losses of polls, which are the drivers' periodic reads of the cluster
+    /// record and of the outage log. With a separate generator, the number of polls does not
+    /// change any other random choice.
     poll_rng: ChaCha8Rng,
-    /// Generator for the random targets of operations. Each operation seeds it with its position,
-    /// so that it picks the same targets in a continued run. `None` in a checked simulation, which
-    /// is never continued.
+    /// Draws the groups and replicas that an operation acts on, for example the leases that
+    /// `resign` gives up. It is seeded again for each operation, from the operation's time in the
+    /// scenario. A `leasehold run` that was stopped and continued therefore picks the same targets
+    /// as an uninterrupted one.
+    ///
+    /// `None` in a `Simulation`, which is never continued and draws these targets from `ctx.rng`.
     target_rng: Option<ChaCha8Rng>,
     network: Network,
     store: StoreProcess,
@@ -117,35 +137,48 @@ pub struct Cluster {
     drivers: Vec<SimulatedDriver>,
     connections: Connections,
     clients: Clients,
-    /// The record at the start. A driver has it until it has read the stored one.
+    /// The tables, members and settings with which each driver starts, and which it uses until it
+    /// has read the stored cluster record. Only `recreate-cluster` replaces them.
     first_catalog: Arc<Catalog>,
-    /// The record of the driver that has last become active or stored a batch, and the index of
-    /// that driver.
+    /// The current tables, members and settings, as clients and observers see them. They are
+    /// copied from a driver, usually the active one.
     catalog: Arc<Catalog>,
+    /// The index of the driver that has most recently become active or stored a batch.
     writing_driver: usize,
-    /// The longest lease interval so far. The operator knows it.
+    /// The longest lease interval that was configured in this run. The operation
+    /// `recreate-cluster` uses it as an operator would use `restore --longest-lease`: to tell the
+    /// new drivers how long the lost leases can still be valid.
     longest_lease: Duration,
     leaders: Leaders,
     voters: Voters,
+    /// Draws the ids of the commands that the simulated operator sends.
     command_ids: SplitMix64,
-    /// The driver of each command without an answer.
-    unanswered: BTreeMap<CommandId, usize>,
+    /// For each command that has no answer yet, the index of the driver to which it was sent.
+    unanswered_commands: BTreeMap<CommandId, usize>,
+    /// The time at which the simulator next tells the driver that all moving replicas have arrived
+    /// at their new nodes. The operation `move-assignments` starts such moves.
     moves_end_at: ClusterTime,
     serving: ServingState,
-    /// Indexes of the nodes that have applied leases or stopped since `serving` was updated.
+    /// The indexes of the nodes that have received new leases or have stopped since the last
+    /// update of the field `serving`. The next update finds out which groups they serve.
     changed_nodes: Vec<usize>,
-    /// The drivers, and the nodes that watch the store, that the membership service considers up.
+    /// The nodes that are up according to the simulated membership service, which tells Ignite's
+    /// drivers about them. Empty if the nodes have connections to the drivers instead.
     topology: Topology,
-    /// Traffic of drivers that have stopped.
+    /// The traffic between the nodes and all driver processes that have stopped. A driver loses
+    /// its own counts when it stops, so they are added up here for the totals of the run.
     stopped_traffic: TrafficCounts,
-    /// Time at which all faults have ended.
+    /// The time at which all faults and their delayed effects are over. `None` until the
+    /// scenario's `heal`.
     healed_at: Option<ClusterTime>,
-    /// Whether any driver has become active since the start.
+    /// Whether any driver has become active in this run. Earlier runs on the same store don't
+    /// count.
     had_active_driver: bool,
-    /// The state of the scenario's operations. Its time, its position and `had_active_driver` stay
-    /// those of the start.
+    /// Records which operations of the scenario have run, and which come next. Its fields `time`,
+    /// `position` and `had_active_driver` are not updated here: they keep their values from the
+    /// start of this run. [`Self::progress`] returns a copy in which they are up to date.
     progress: Progress,
-    /// Number of changes of `progress`.
+    /// Counts the changes of `progress`, so that `leasehold run` can tell when to store it again.
     progress_changes: u64,
 }
 
@@ -153,7 +186,8 @@ pub struct Cluster {
 // results with `complete_store_call` and `schedule_watch_event`.
 #[doc(hidden)]
 impl Cluster {
-    /// Starts the cluster of a valid scenario.
+    /// Starts a new cluster as the scenario describes it. The caller must have validated the
+    /// scenario.
     pub(crate) fn new(scenario: Scenario, started_at: ClusterTime) -> Self {
         let leases = scenario
             .initial_state
@@ -168,9 +202,11 @@ impl Cluster {
         }
     }
 
-    /// Starts a cluster from what is stored, at the time and the position of `progress`. That
-    /// progress must belong to the scenario. The holders of `leases` keep their ids. `is_resumed`
-    /// says whether the cluster has run before.
+    /// Starts a cluster from its stored state. The scenario goes on at the point that `progress`
+    /// has reached, so `progress` must belong to this scenario.
+    ///
+    /// The nodes that hold one of the `leases` keep their ids, so they can go on serving.
+    /// `is_resumed` says whether the cluster has run on this store before.
     pub fn restore(
         catalog: Arc<Catalog>,
         scenario: Scenario,
@@ -179,17 +215,19 @@ impl Cluster {
         is_resumed: bool,
     ) -> Self {
         let started_at = progress.time;
-        // A new cluster draws the same numbers whenever it starts, so that its run can be repeated.
-        // A resumed cluster must not draw the ids of its earlier run again.
+        // A new cluster gets a fixed salt, so the same seed gives the same run at any start time. A
+        // cluster that continues an earlier run gets a salt from its start time, or it would draw
+        // the same node ids and command ids as that run.
         let salt = if is_resumed {
             started_at.micros()
         } else {
             NEW_CLUSTER_SALT
         };
         let mut ctx = Context::new(scenario, started_at, salt);
-        // A continued run starts all processes again. That is no event of the simulated world, so
-        // it must not let leases expire: the store and the network have no delays until a driver is
-        // active, and the first driver does not wait for its predecessor.
+        // When `leasehold run` continues a stopped run, all processes start again. This restart is
+        // not a fault of the scenario, so it must not let leases expire. The store and the network
+        // therefore have no delays until a driver is active, and the first driver takes over
+        // without waiting for its predecessor.
         if is_resumed {
             ctx.scenario.network.remove_delays();
         }
@@ -236,7 +274,7 @@ impl Cluster {
             writing_driver: 0,
             longest_lease: scenario.timings.lease_interval,
             command_ids: SplitMix64::new(scenario.seed ^ salt),
-            unanswered: BTreeMap::new(),
+            unanswered_commands: BTreeMap::new(),
             moves_end_at: ClusterTime::ZERO,
             serving: ServingState::new(ctx.scenario.timings.max_skew),
             topology: Topology::default(),
@@ -255,7 +293,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts all processes, and schedules the first periodic events and the operations.
+    /// Starts all processes, and schedules the first periodic events and the operations. A node
+    /// that is listed in `ids` starts with that id, and any other node gets a random one.
     fn start(&mut self, ids: &BTreeMap<&NodeName, NodeId>) {
         for index in self.member_indexes() {
             let node = &mut self.nodes[index];
@@ -275,6 +314,8 @@ impl Cluster {
             self.start_driver(index);
         }
         for index in 0..self.nodes.len() {
+            // The node gets no input here. The call only carries out what the new node asks for,
+            // which is to connect to the drivers.
             self.step_connected_node(index, |_, _| {});
         }
         self.ctx.schedule(now, Event::SafeTime);
@@ -285,20 +326,22 @@ impl Cluster {
         self.start_operations();
     }
 
-    /// Time of the next event. `None` if there is none.
+    /// The time for which the next event is scheduled. `None` if the queue is empty.
     pub fn next_at(&self) -> Option<ClusterTime> {
         self.ctx.queue.next_at()
     }
 
-    /// Cluster time when the next event is taken. It is later than [`next_at`](Self::next_at) if
-    /// that has passed.
+    /// The time at which the next event will be handled: its scheduled time, or now if that time
+    /// has already passed or there is no event.
     pub(crate) fn next_event_time(&self) -> ClusterTime {
         self.next_at().map_or(self.now(), |at| at.max(self.now()))
     }
 
-    /// Takes the next event, and moves cluster time to it. The caller passes the event to
-    /// [`handle`](Self::handle). `None` if there is nothing to handle: the event waits until its
-    /// process resumes, or it was for a process that has restarted since.
+    /// Takes the next event from the queue, and moves cluster time to it. The caller passes the
+    /// event to [`handle`](Self::handle).
+    ///
+    /// Returns `None` if there is nothing to handle: the queue is empty, the event has to wait for
+    /// a paused process, or it was meant for a process that has stopped or restarted since.
     pub(crate) fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.ctx.queue.pop()?;
         self.ctx.now = self.ctx.now.max(at);
@@ -311,8 +354,9 @@ impl Cluster {
         }
     }
 
-    /// Whether an event from the queue is handled at once. Events are expensive to copy, so this
-    /// usual case only borrows them.
+    /// Whether an event from the queue can be handled at once, which is the usual case. This check
+    /// is separate from [`Self::defer_or_resume`] so that it only borrows the event, which is
+    /// expensive to move.
     #[inline(always)]
     fn is_deliverable(&mut self, event: &Event) -> bool {
         !matches!(event, Event::Resumed(_))
@@ -320,8 +364,11 @@ impl Cluster {
             && self.is_current(event)
     }
 
-    /// Takes an event that is not deliverable. It waits if its process is paused, and is dropped if
-    /// that has restarted. At the end of a pause, returns the next event that has waited.
+    /// Deals with an event that can't be handled at once. If its process is paused, the event is
+    /// put into the *mailbox* of that process, where it waits for the end of the pause. If the
+    /// process has stopped or restarted, the event is dropped.
+    ///
+    /// For [`Event::Resumed`], which ends a pause, this returns the oldest event from the mailbox.
     fn defer_or_resume(&mut self, event: Event) -> Option<Event> {
         if let Event::Resumed(process) = event {
             return self.resume(process).filter(|event| self.is_current(event));
@@ -332,7 +379,8 @@ impl Cluster {
         None
     }
 
-    /// The mailbox of the process that an event is for, if that process is paused.
+    /// If an event is for a paused process, returns that process's mailbox, in which its events
+    /// wait until the pause ends.
     #[inline]
     fn paused_mailbox(&mut self, event: &Event) -> Option<&mut Mailbox> {
         self.mailbox(event.process()?)
@@ -345,12 +393,14 @@ impl Cluster {
         std::mem::take(&mut self.ctx.outputs)
     }
 
-    /// Takes and handles the next event, and those that are due by a time, until one has an output
-    /// that needs an action. The number of events is limited, so that the caller can do other work
-    /// in between.
+    /// Handles the next event, and then further events that are due by `time`. Returns their
+    /// outputs in order.
     ///
-    /// These events are not added to the [hash of the trace](Self::trace_hash), which only a
-    /// checked simulation reports.
+    /// It stops early when an output needs an action from the caller, and after a limited number of
+    /// events, so that the caller can do other work in between.
+    ///
+    /// These events are not added to the [hash of the trace](Self::trace_hash), because only a
+    /// `Simulation` reports that hash.
     pub fn step_until(&mut self, time: ClusterTime) -> Vec<ClusterOutput> {
         for _ in 0..MAX_EVENTS_PER_STEP {
             let previous = self.ctx.outputs.len();
@@ -365,8 +415,9 @@ impl Cluster {
             }
             let mut new = self.ctx.outputs.iter().skip(previous);
             let needs_action = new.any(|output| match output {
-                // The caller may want to see the state right after an operation, and at the start
-                // and the end of an outage.
+                // These two events need no action, but they also end the call. The caller can then
+                // look at the cluster right after an operation has begun, and whenever an outage
+                // begins, changes or ends.
                 ClusterOutput::Event(event) => matches!(
                     event,
                     ClusterEvent::OperationExecuted(_) | ClusterEvent::Outage(_)
@@ -380,17 +431,19 @@ impl Cluster {
         std::mem::take(&mut self.ctx.outputs)
     }
 
-    /// Continues the outages that were stored before the start. Call it before
-    /// [`on_stored_leases`](Self::on_stored_leases).
+    /// Passes in the outage log of an earlier run, so that this run continues the outages that are
+    /// still open. Call it before [`on_stored_leases`](Self::on_stored_leases).
     pub fn on_stored_outages(&mut self, stored: StoredOutages) {
         let exists = |group| self.catalog.contains(group);
         self.serving.outages.resume(stored, exists);
     }
 
-    /// Takes note of the leases that were stored before the start. If one has expired, no node has
-    /// served its group since then. If its holder is not in the cluster any more, none does from
-    /// now on. `is_continued` is false for the initial state of a scenario, whose time before the
-    /// start does not count.
+    /// Passes in the leases that were stored before this run started, so that the simulator can
+    /// measure outages from the start. A group whose lease has expired counts as unserved since the
+    /// expiration. A group whose holder is not running counts as unserved from now on.
+    ///
+    /// `is_continued` is true if an earlier run has stored the leases. It is false if they come
+    /// from the initial state of a scenario, and then no time before the start counts as unserved.
     pub fn on_stored_leases(&mut self, batch: &LeaseBatch, is_continued: bool) {
         let count_from = if is_continued {
             ClusterTime::ZERO
@@ -411,8 +464,9 @@ impl Cluster {
             if groups.peek() != Some(&row.group()) {
                 continue;
             }
-            // The new start interrupts a handover, which is no event of the simulated world. So the
-            // group just waits for its next holder, as a group with an offered lease does.
+            // The lease was denied although its holder is running, so the earlier run was stopped
+            // in the middle of a handover. Stopping a run is not a fault of the scenario, so the
+            // time until the next holder serves the group must not count as an outage.
             if is_continued && has_holder && !row.is_prolongable() {
                 continue;
             }
@@ -425,8 +479,9 @@ impl Cluster {
         }
     }
 
-    /// Takes the stored leases of the scenario's initial state. Nodes that watch the store have
-    /// them at once.
+    /// Passes in the revision that contains the leases of the scenario's initial state. Nodes that
+    /// watch the store get these leases without a network delay, because the cluster is meant to be
+    /// running already.
     pub(crate) fn on_initial_leases(&mut self, event: &WatchedRevision) {
         let Some(batch) = self.store.on_watch(event) else {
             return;
@@ -447,8 +502,9 @@ impl Cluster {
         self.ctx.now = self.ctx.now.max(time);
     }
 
-    /// Takes the reply to an executed [`StoreCall`](event::StoreCall). `duration` is the time that
-    /// it took. Returns when the reply is sent and watchers may see the change.
+    /// Passes in the reply to a [`StoreCall`](event::StoreCall) that the caller has executed, and
+    /// the `duration` of that call. Returns the time at which the simulated store sends the reply.
+    /// If the call was a write, the caller must not let watchers see it before that time.
     pub fn complete_store_call(
         &mut self,
         duration: Duration,
@@ -458,8 +514,9 @@ impl Cluster {
         self.store.complete(&mut self.ctx, duration, call, reply)
     }
 
-    /// Takes note that a writer outside of the cluster has stored a revision. `duration` is the
-    /// time that this took. Returns when watchers may see the change.
+    /// Passes in that a writer which is not a driver has stored `revision`, and keeps the simulated
+    /// store busy for the `duration` of that write. Returns the earliest time at which the store
+    /// can send the revision to its watchers.
     pub(crate) fn complete_concurrent_write(
         &mut self,
         duration: Duration,
@@ -468,7 +525,8 @@ impl Cluster {
         self.store.occupy(&mut self.ctx, duration, Some(revision))
     }
 
-    /// Schedules when watchers are sent a revision that the store's watch returned.
+    /// Passes in a revision that the caller has got from its watch of the store. The simulated
+    /// store sends it to the drivers, and to the nodes that watch, at the time `at`.
     pub fn schedule_watch_event(&mut self, at: ClusterTime, event: &WatchedRevision) {
         self.store.schedule_watch_event(&mut self.ctx, at, event);
     }
@@ -476,14 +534,17 @@ impl Cluster {
     fn on_event(&mut self, event: Event) {
         let may_change_serving = event.may_change_serving();
         let first_output = self.ctx.outputs.len();
-        // The first takeover of a continued run is no event of the scenario, so it triggers no
-        // operation.
+        // When `leasehold run` continues a stopped run, one of the restarted drivers has to take
+        // over first. A scenario can have operations that run when a driver takes over. This first
+        // takeover is not part of the scenario, so it must not trigger them.
         let may_trigger = self.had_active_driver || !self.progress.had_active_driver;
         match event {
             Event::Driver { index, input, .. } => {
                 self.step_driver(index, DriverInput::Placement(input));
             }
             Event::NextSlice { index, .. } => self.step_driver(index, DriverInput::NextSlice),
+            // This tick is out of date: after it was queued, the driver's next tick was rescheduled
+            // for a later time, with an event of its own.
             Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
                 self.drivers[index].schedule_tick(&mut self.ctx);
@@ -492,7 +553,7 @@ impl Cluster {
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
                 let is_poll = matches!(reply, StoreReply::Record(_) | StoreReply::Outages(None));
-                self.send_with(is_poll, |cluster| {
+                self.send_with_rng_for(is_poll, |cluster| {
                     cluster
                         .store
                         .on_reply(&mut cluster.ctx, &mut cluster.network, call, reply);
@@ -501,6 +562,8 @@ impl Cluster {
             Event::Synced { revision, .. } => self.store.on_sync(&self.ctx, revision),
             Event::WatchSent { event, .. } => self.on_watch(&event),
             Event::StoreUp => self.start_store(),
+            // If the group's replicas had no Raft leader when this offer was sent, and the model
+            // does not repeat offers, the node keeps the offer until the election is over.
             Event::Node { index, id, inputs } => match &inputs[..] {
                 [
                     replica::Input::Offered {
@@ -517,7 +580,10 @@ impl Cluster {
                 self.changed_nodes.push(index);
                 self.nodes[index].on_batch(&mut self.ctx, &batch);
             }
-            // Only clients that look up the primary of a later time wait for its content.
+            // The event says up to which time the node has received all batches. Only a client that
+            // looks up the holder for a future time would need that, and no such client is
+            // simulated. So the event only tells the node's pause detector that the process is
+            // running.
             Event::Progress { index, .. } => self.nodes[index].detect_pause(self.ctx.now),
             Event::Connection(event) => self.on_connection_event(event),
             Event::ClientRequests => self.on_client_requests(),
@@ -525,6 +591,9 @@ impl Cluster {
             Event::SafeTime => self.on_safe_time(),
             Event::Operation(index) => self.run_scheduled_operation(index),
             Event::NodeUp(index) => self.start_node(index),
+            // Operations such as `restart-storm` queue all their stops in advance. A stop that
+            // comes after the scenario's `heal` is skipped, because all faults must have ended by
+            // then.
             Event::NodeDown(index) => {
                 if self.healed_at.is_none() {
                     self.crash_node(index);
@@ -546,7 +615,8 @@ impl Cluster {
                 process,
                 exchange_version,
             } => self.upgrade(process, exchange_version),
-            // `next_event` has replaced it by an event that the process has held back.
+            // This event never gets here, because `defer_or_resume` replaces it by an event from
+            // the mailbox of the process.
             Event::Resumed(_) => {}
             Event::FaultExpired => {
                 self.network.expire_faults(self.ctx.now);
@@ -562,6 +632,8 @@ impl Cluster {
         if may_trigger {
             self.trigger_operations(first_output);
         }
+        // Finding out what all nodes serve is expensive, so after most events only the nodes that
+        // have changed are looked at.
         let has_changes = !self.changed_nodes.is_empty();
         if self.update_wait_for_store()
             || may_change_serving
@@ -575,7 +647,9 @@ impl Cluster {
         }
     }
 
-    /// Lets requests wait while the store has no leader. Returns whether that has begun or ended.
+    /// In Ignite, the store is a Raft group, and nodes hold back client requests while that group
+    /// has no leader. This starts or ends that wait on all nodes, and returns whether it did
+    /// either. In the model `leasehold`, nodes never wait for the store.
     fn update_wait_for_store(&mut self) -> bool {
         let must_wait = self.voters.is_leader_away(&self.drivers);
         let has_changed = self
@@ -590,7 +664,7 @@ impl Cluster {
         has_changed
     }
 
-    /// Reports which groups are served again.
+    /// Finds out for all nodes which groups they serve now, and reports the changes to observers.
     fn update_serving(&mut self) {
         self.update_wait_for_store();
         self.changed_nodes.clear();
@@ -627,6 +701,9 @@ impl Cluster {
         }
     }
 
+    /// Whether all drivers are down or paused, and a stored lease has expired. The cause of an
+    /// outage is normally recorded by the active driver, so in this case the simulator has to set
+    /// the cause itself.
     fn have_leases_expired_without_driver(&self) -> bool {
         let is_away =
             |driver: &SimulatedDriver| driver.running.is_none() || driver.mailbox.is_paused();
@@ -637,21 +714,22 @@ impl Cluster {
         self.drivers.iter().all(is_away) && self.watched_batch().is_some_and(has_expired)
     }
 
-    /// Whether the process that an event is for has not restarted since the event was queued.
+    /// Whether the process that an event is for has neither stopped nor restarted since the event
+    /// was queued. Always true for an event that does not name a particular start of a process.
     #[inline]
     fn is_current(&self, event: &Event) -> bool {
         match event {
             Event::Driver {
-                index, generation, ..
+                index, incarnation, ..
             }
-            | Event::Tick { index, generation }
-            | Event::NextSlice { index, generation }
+            | Event::Tick { index, incarnation }
+            | Event::NextSlice { index, incarnation }
             | Event::Command {
-                index, generation, ..
+                index, incarnation, ..
             } => {
                 let driver = self.drivers.get(*index);
                 driver.is_some_and(|driver| {
-                    driver.running.is_some() && driver.generation == *generation
+                    driver.running.is_some() && driver.incarnation == *incarnation
                 })
             }
             Event::Node { index, id, .. }
@@ -680,7 +758,8 @@ impl Cluster {
         }
     }
 
-    /// Pauses a process. It handles events that arrive meanwhile when it resumes.
+    /// Pauses a process. Events that arrive during the pause wait in its mailbox, and the process
+    /// handles them when it resumes.
     fn pause(&mut self, process: Process, duration: Duration) {
         let until = self.ctx.now + duration;
         if let Some(mailbox) = self.mailbox(process) {
@@ -689,11 +768,15 @@ impl Cluster {
         }
     }
 
-    /// The next event that a paused process has held back, if the pause has ended. Schedules the
-    /// one after it.
+    /// The events for a paused process wait in its mailbox. If the pause is over, this takes the
+    /// oldest of them, and schedules another [`Event::Resumed`] to fetch the next one. Returns
+    /// `None` if the mailbox is empty, or if another pause has extended this one.
     fn resume(&mut self, process: Process) -> Option<Event> {
         let now = self.ctx.now;
         let event = self.mailbox(process)?.resume(now);
+        // A *freeze* is a pause that also stops the monotonic clock of the process, so let that
+        // clock run again. The call of `connected` gives a node the time of its wall clock, which
+        // has kept running. From the difference, the node can tell that it was frozen.
         if event.is_some() || !self.mailbox(process)?.is_paused() {
             match process {
                 Process::Node(index) => {
@@ -711,13 +794,14 @@ impl Cluster {
         event
     }
 
-    /// Ends the pauses of all processes.
     fn resume_all(&mut self) {
         let now = self.ctx.now;
         let drivers = (0..self.drivers.len()).map(Process::Driver);
         let nodes = (0..self.nodes.len()).map(Process::Node);
         for process in drivers.chain(nodes).chain([Process::Store]) {
             let mailbox = self.mailbox(process);
+            // A process that is still paused at the scenario's `heal` resumes early. The scenario
+            // `node-crashes-as-freeze-ends` reaches this.
             if mailbox.is_some_and(|mailbox| mailbox.end_pause(now)) {
                 self.ctx.schedule(now, Event::Resumed(process));
             }
@@ -732,12 +816,13 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Time of the last event.
+    /// The current simulated time. It is the true time, from which the clock of each process can
+    /// differ.
     pub fn now(&self) -> ClusterTime {
         self.ctx.now
     }
 
-    /// Time at which the cluster started.
+    /// The simulated time at which this run started.
     pub fn started_at(&self) -> ClusterTime {
         self.ctx.started_at
     }
@@ -747,27 +832,30 @@ impl Cluster {
         &self.ctx.scenario
     }
 
-    /// The scenario as it was at the start. `scale-timings` sets no shorter timings than it has.
+    /// The scenario as it was at the start, without later changes of its settings. Its timings,
+    /// such as the lease interval, are the shortest of the run, because the operation
+    /// `scale-timings` never sets shorter ones.
     #[doc(hidden)]
     pub fn first_scenario(&self) -> &Scenario {
         &self.ctx.first_scenario
     }
 
-    /// Hash of all events so far. Equal for equal seeds.
+    /// A hash of all events that a [`Simulation`](crate::Simulation) has handled so far. Two runs
+    /// of the same scenario with the same seed have the same hash.
     pub fn trace_hash(&self) -> u64 {
         self.ctx.trace.value()
     }
 
-    /// Number of groups that no node serves.
+    /// The number of partitions that no node serves at the moment.
     pub fn unserved_count(&self) -> usize {
         self.serving.unserved_count()
     }
 }
 
-// What observers and the daemon read.
+// Observers and the daemon read the state of the cluster through these methods.
 #[doc(hidden)]
 impl Cluster {
-    /// Name of a process.
+    /// The name by which scenarios and reports refer to a process, such as `node2` or `driver1`.
     pub(crate) fn name_of(&self, process: Process) -> String {
         self.names.name(ProcessSelector::One(process))
     }
@@ -789,7 +877,9 @@ impl Cluster {
             .is_some_and(|driver| driver.placement().can_take_leases(node))
     }
 
-    /// Time until leases move for even shares to a node that has returned.
+    /// When a node has returned after a failure or a stop, the active driver waits for a while
+    /// before it moves leases to that node to balance the numbers of leases. Returns the time that
+    /// is left of that wait, or `None` if the driver is not waiting.
     pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         self.main_driver()?.placement().trusted_in(node)
     }
@@ -799,28 +889,30 @@ impl Cluster {
         &self.nodes
     }
 
-    /// The node with this name.
     pub(crate) fn node(&self, name: &str) -> Option<&NodeProcess> {
         self.nodes.get(node_index(&self.nodes, name)?)
     }
 
-    /// Tables, zones and the replicas of their groups.
+    /// The cluster's current tables, members and settings, and the replicas of each group.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
-    /// Whether the [catalog](Self::catalog) is still that of an earlier generation.
+    /// Whether the cluster was created again with a new generation, but [`Self::catalog`] still
+    /// describes the old one. That lasts until the catalog is copied from a driver of the new
+    /// generation.
     pub(crate) fn is_catalog_outdated(&self) -> bool {
         self.catalog.record().identity.generation < self.first_catalog.record().identity.generation
     }
 
-    /// Which groups are served by a node.
+    /// The simulator's record of which groups the nodes really serve, and of the outages that it
+    /// has measured.
     pub fn serving(&self) -> &ServingState {
         &self.serving
     }
 
-    /// The nodes and drivers that are up: as the active driver sees them if nodes have connections,
-    /// otherwise as the membership service does.
+    /// The nodes that are up. If they are connected to the drivers, this is the view of the active
+    /// driver. If they watch the store, it is the view of the simulated membership service.
     pub(crate) fn topology(&self) -> &Topology {
         let driver = self
             .main_driver()
@@ -838,14 +930,17 @@ impl Cluster {
         self.drivers.iter().map(SimulatedDriver::role)
     }
 
-    /// Whether a driver is paused or frozen.
+    /// Whether a `pause-driver` or `freeze-driver` fault, or a pause of the node that it runs on,
+    /// keeps this driver from running.
     pub fn is_driver_paused(&self, index: usize) -> bool {
         let driver = self.drivers.get(index);
         driver.is_some_and(|driver| driver.mailbox.is_paused())
     }
 
-    /// Whether a fault of the network keeps a process from its work: a driver can't talk to the
-    /// store, or a node can't talk to the driver or to the store that sends it its leases.
+    /// Whether a fault of the network keeps a process from doing its work. A driver is cut off if
+    /// its link to the store is blocked in either direction. A node is cut off if that is true of
+    /// its link to the driver that was active last. A node that watches the store is also cut off
+    /// if its link to the store is blocked.
     pub fn is_cut_off(&self, process: Process) -> bool {
         let is_cut =
             |other| self.network.is_cut(process, other) || self.network.is_cut(other, process);
@@ -860,23 +955,24 @@ impl Cluster {
         }
     }
 
-    /// Number of groups without a live replica, as the active driver counts them.
+    /// The number of groups for which the active driver has found no node that could take the
+    /// lease, for example because all their replicas are down.
     pub fn groups_without_candidate(&self) -> usize {
         self.main_driver()
             .map_or(0, |driver| driver.placement().groups_without_candidate())
     }
 
-    /// The active driver's wait for leases that the store may have lost.
+    /// An active driver that can't rule out that the store has lost leases holds back new leases
+    /// until the lost ones have expired. Returns the reason for that wait and the time that is left
+    /// of it, or `None` if the driver is not waiting.
     pub fn lease_wait(&self) -> Option<LeaseWait> {
         self.main_driver()?.placement().lease_wait()
     }
 
-    /// Number of groups.
     pub(crate) fn group_count(&self) -> u64 {
         self.catalog.tables().group_count()
     }
 
-    /// Number of messages so far.
     pub(crate) fn message_counts(&self) -> MessageCounts {
         self.network.counts()
     }
@@ -906,12 +1002,14 @@ impl Cluster {
         self.clients.unserved
     }
 
-    /// The longest lease interval so far.
+    /// The longest lease interval that was configured at any time in this run.
     pub(crate) fn longest_lease(&self) -> Duration {
         self.longest_lease
     }
 
-    /// Time at which all faults have ended.
+    /// The time at which all faults and their delayed effects are over, or `None` before the
+    /// scenario's `heal`. It can be later than the `heal`, and so in the future, if the store was
+    /// still working on slow requests then, or if delayed watch events were still on their way.
     pub(crate) fn healed_at(&self) -> Option<ClusterTime> {
         self.healed_at
     }
@@ -921,8 +1019,9 @@ impl Cluster {
         self.store.injected_delay(self.now())
     }
 
-    /// Whether an accepted lease ends as planned: it was denied, its holder is stopped, its replica
-    /// has moved, or its group was dropped.
+    /// Whether an accepted lease is meant to expire instead of being renewed. That is so if the
+    /// lease was denied, if its group was dropped, or if its holder has announced a stop, has lost
+    /// its replica of the group, or reports that the service which it runs is down.
     pub fn is_planned_end(&self, lease: &Lease) -> bool {
         let holder = self.node(&lease.holder_name);
         !lease.prolongable
@@ -939,7 +1038,8 @@ impl Cluster {
         self.voters.host_of(driver)
     }
 
-    /// Whether an injected fault still waits for a request, or for a point in the work of a driver.
+    /// Whether a fault was injected but has not struck yet. For example, `drop-ack` waits for the
+    /// next batch write, and `crash-driver` can wait for a certain step of the driver.
     pub(crate) fn has_armed_faults(&self) -> bool {
         self.store.faults.is_armed()
             || self
@@ -958,14 +1058,17 @@ impl Cluster {
         &self.store
     }
 
-    /// Sends a short request for a group to the node with this index. It has no effect on later
-    /// events.
+    /// Asks the node with this index for a guard, as a client would, and ends the request at once.
+    /// Returns `None` if the node does not serve the group. The call has no effect on later events,
+    /// so an observer can make it at any time.
     pub(crate) fn request(&mut self, node: usize, group: GroupId) -> Option<Guard> {
         self.nodes
             .get_mut(node)?
             .request(self.ctx.now, group, false)
     }
 
+    /// The driver whose view is shown to observers: the active one, or else the first one that is
+    /// up.
     fn main_driver(&self) -> Option<&Driver> {
         self.drivers
             .get(self.active_or_first_driver()?)?

@@ -1,4 +1,14 @@
-//! The simulated network: link faults, delays of messages, and ordered streams from the store.
+//! The simulated network. It draws the delay of everything that one process sends to another, and
+//! applies the faults that operations have put on the links. A *link* is the way from one process
+//! to another, in one direction.
+//!
+//! There are two kinds of traffic:
+//!
+//! * A *message*, such as a request to the store or its reply, travels alone. It can be lost,
+//!   duplicated or overtaken.
+//! * A *stream* behaves like TCP: a fault can hold up its data, but the data arrives complete and
+//!   in order. The store has a stream to each watcher. The packets in `connections.rs` are delayed
+//!   by the same rules.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,27 +23,35 @@ use rand::rngs::ChaCha8Rng;
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event};
 
-/// A part of a stream is lost at most this often.
+/// How often in a row the same data of a stream can be lost and sent again. The limit keeps the
+/// delay finite even if a link loses 100 percent.
 const MAX_RETRANSMITS: u32 = 10;
 
-/// The longest delay that retransmissions add.
+/// The longest delay that data in a stream can get from being lost and sent again on a link with
+/// one `drop` fault. It also limits the random delay of a duplicated message.
 const MAX_RETRANSMIT_DELAY: Duration = RETRANSMIT_DELAY.saturating_mul(MAX_RETRANSMITS);
 
-/// Number of messages sent at the same time on one link that each draw a delay of their own.
+/// If many messages are sent on one link at the same instant, a network delay is drawn for each of
+/// the first this many. The later messages share their delays, in groups of [`MESSAGES_PER_DELAY`].
 const MAX_INDIVIDUAL_DELAYS: usize = 64;
 
-/// Number of further messages that share a delay.
+/// If more than [`MAX_INDIVIDUAL_DELAYS`] messages are sent on a link at the same instant, the
+/// further ones share their network delays: this many consecutive messages get the same delay.
 const MESSAGES_PER_DELAY: usize = 256;
 
 /// The network between all processes.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     faults: Vec<LinkFault>,
-    /// Faults that have ended. `until` is when the last message that they have delayed arrives.
-    ended: Vec<LinkFault>,
-    /// By sender and receiver.
+    /// Link faults that are over, but whose delayed messages can still be on their way. In this
+    /// list, `until` is the latest time at which such a message can arrive. Until then, the
+    /// checker has to treat the link as faulty.
+    ended_faults: Vec<LinkFault>,
+    /// For each pair of a sender and a receiver, the messages that were sent at the most recent
+    /// instant at which any were sent.
     bursts: BTreeMap<(Process, Process), Burst>,
-    /// Streams from the store, by receiver.
+    /// For each process, the ordered stream in which it receives events from the store, such as
+    /// stored revisions.
     streams: BTreeMap<Process, OrderedStream>,
     counts: MessageCounts,
 }
@@ -47,31 +65,35 @@ pub(crate) struct LinkFault {
     pub until: ClusterTime,
 }
 
-/// Effect of a link fault. Percentages are of messages, or of packets.
+/// The effect of a link fault. It differs between single messages, which can be lost or reordered,
+/// and streams, which deliver all their data in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FaultKind {
-    /// Messages are lost; streams wait.
+    /// All messages are lost. Streams hold back their data until the fault ends.
     Cut,
-    /// A percentage is lost. Streams send it again.
+    /// This percentage of the messages is lost. A stream sends lost data again, which delays it.
     Lose(u32),
-    /// A percentage arrives twice.
+    /// This percentage of the messages arrives twice. Streams are not affected.
     Duplicate(u32),
-    /// Each message has an extra delay of up to this.
+    /// Each message gets a random extra delay of up to this time, so messages overtake each other.
     Reorder(Duration),
-    /// A percentage of packets arrives corrupted.
+    /// This percentage of the packets between drivers and nodes arrives corrupted.
     Corrupt(u32),
     /// Messages and streams have this extra delay.
     Slow(Duration),
-    /// Messages arrive when the fault ends; streams wait.
+    /// Messages and streams are held back until the fault ends. Nothing is lost.
     Clog,
-    /// Streams from the store wait.
+    /// The store's streams to its watchers are held back until the fault ends. Requests and replies
+    /// still get through.
     CutWatch,
-    /// Streams from the store have this extra delay.
+    /// The store's streams to its watchers have this extra delay. Requests and replies are not
+    /// affected.
     LagWatch(Duration),
 }
 
 impl FaultKind {
-    /// The longest delay that it adds to a message or to its copy.
+    /// The longest time by which this fault can delay a message, its duplicate or the data of a
+    /// stream. It is zero for a fault such as `Clog`, which releases all data as soon as it ends.
     pub(crate) fn max_delay(self) -> Duration {
         match self {
             Self::Slow(delay) | Self::Reorder(delay) | Self::LagWatch(delay) => delay,
@@ -81,23 +103,27 @@ impl FaultKind {
     }
 }
 
-/// The last messages that were sent on a link at the same time.
+/// The messages that were sent on one link at the same instant. They are counted so that the
+/// messages of a large burst can share their delays.
 #[derive(Debug, Default)]
 struct Burst {
     sent_at: ClusterTime,
     messages: usize,
-    /// Delay of the last one.
+    /// The delay that was drawn last. Later messages of the burst may reuse it.
     delay: Duration,
 }
 
 /// Events from the store to one process. They arrive in order and none is lost.
 #[derive(Debug, Default)]
 struct OrderedStream {
-    /// Arrival time of the last event that was sent.
+    /// The arrival time of the last event that was sent. Later events don't arrive before it,
+    /// which keeps them in order.
     last_arrival: ClusterTime,
-    /// Events that wait until the link works.
+    /// Events that could not be sent, because a fault blocks the link or the store is down. They
+    /// are sent later, in this order.
     waiting: VecDeque<Event>,
-    /// The first revision in `waiting`.
+    /// The oldest revision of the store among the `waiting` events. If history compaction deletes
+    /// it, the receiver can't resume its watch.
     first_revision: Option<Revision>,
 }
 
@@ -113,17 +139,16 @@ struct Delivery {
 pub struct MessageCounts {
     /// Messages sent: store requests and replies, offers, answers, reports.
     pub messages: u64,
-    /// Messages that were lost.
+    /// Messages that a `cut`, `partition` or `drop` fault has discarded.
     pub lost: u64,
-    /// Messages that arrived twice.
+    /// Messages that a `duplicate` fault has delivered twice.
     pub duplicated: u64,
-    /// Events of ordered streams: revisions, progress, topologies, assignments. Counted per
-    /// receiver.
+    /// Events that were sent in ordered streams, such as stored revisions and changes of the
+    /// topology. An event counts once for each receiver.
     pub streamed: u64,
 }
 
 impl MessageCounts {
-    /// Adds other counts.
     pub(crate) fn add(&mut self, other: &Self) {
         self.messages += other.messages;
         self.lost += other.lost;
@@ -142,7 +167,7 @@ impl Network {
         }
     }
 
-    /// Adds a receiver of streams.
+    /// Opens a stream from the store to a process that was added after the start.
     pub(crate) fn add_receiver(&mut self, process: Process) {
         self.streams.entry(process).or_default();
     }
@@ -151,34 +176,37 @@ impl Network {
         self.faults.push(fault);
     }
 
-    /// Removes faults that have ended.
+    /// Ends the faults whose time is over. A fault that delays messages is remembered until the
+    /// last of these messages can have arrived.
     pub(crate) fn expire_faults(&mut self, now: ClusterTime) {
-        self.ended.retain(|fault| fault.until > now);
+        self.ended_faults.retain(|fault| fault.until > now);
+        // One message can be delayed by several faults, so their delays add up.
         let delay: Duration = self.faults.iter().map(|fault| fault.kind.max_delay()).sum();
         let ended = self
             .faults
             .extract_if(.., |fault| fault.until <= now)
             .filter(|fault| !fault.kind.max_delay().is_zero());
-        self.ended.extend(ended.map(|fault| LinkFault {
+        self.ended_faults.extend(ended.map(|fault| LinkFault {
             until: now + delay,
             ..fault
         }));
     }
 
-    /// Removes all faults.
+    /// Ends all faults now. Messages that are already on their way keep their delays.
     pub(crate) fn heal(&mut self, now: ClusterTime) {
         self.faults.iter_mut().for_each(|fault| fault.until = now);
         self.expire_faults(now);
     }
 
-    /// The faults of a link, and those whose delayed messages may still be on their way.
+    /// The faults that affect a link. This includes faults that have ended, as long as a message
+    /// that they have delayed may still be on its way.
     pub(crate) fn effects_on(
         &self,
         from: Process,
         to: Process,
         now: ClusterTime,
     ) -> impl Iterator<Item = FaultKind> {
-        let ended = self.ended.iter().filter(move |fault| {
+        let ended = self.ended_faults.iter().filter(move |fault| {
             fault.until > now && fault.from.covers(from) && fault.to.covers(to)
         });
         self.faults_on(from, to)
@@ -192,7 +220,6 @@ impl Network {
         faults.any(|fault| matches!(fault.kind, FaultKind::Cut | FaultKind::Clog))
     }
 
-    /// Number of messages so far.
     pub(crate) fn counts(&self) -> MessageCounts {
         self.counts
     }
@@ -214,8 +241,9 @@ impl Network {
         }
     }
 
-    /// Delay of an event on a link. If thousands start at the same time, groups of them share a
-    /// delay, which keeps the event queue small.
+    /// Returns the delay of the next event that is sent on a link. Usually it calls `draw` for
+    /// that. But if many events are sent on the link at the same instant, consecutive ones get the
+    /// same delay from one call of `draw`, so they arrive together.
     pub(crate) fn shared_delay(
         &mut self,
         ctx: &mut Context,
@@ -228,15 +256,17 @@ impl Network {
             burst.messages = 0;
         }
         burst.messages += 1;
-        let further = burst.messages.checked_sub(MAX_INDIVIDUAL_DELAYS + 1);
-        if further.is_none_or(|further| further % MESSAGES_PER_DELAY == 0) {
+        let index_among_shared = burst.messages.checked_sub(MAX_INDIVIDUAL_DELAYS + 1);
+        if index_among_shared.is_none_or(|index| index % MESSAGES_PER_DELAY == 0) {
             burst.delay = draw(ctx);
         }
         burst.delay
     }
 
-    /// Streams an event from the store to a process. It waits if the store is down or the link is
-    /// cut. `revision` is that of a watched change.
+    /// Sends an event in the store's ordered stream to a process. If the store is down or the link
+    /// is blocked, the event waits for [`Self::resume_streams`].
+    ///
+    /// `revision` is the revision of the store that the event reports, if it reports one.
     pub(crate) fn stream(
         &mut self,
         ctx: &mut Context,
@@ -260,6 +290,8 @@ impl Network {
                 stream.last_arrival = (arrival + delay).max(stream.last_arrival);
                 ctx.schedule(stream.last_arrival, event);
             }
+            // The link is blocked, the store is down, or earlier events still wait and must not be
+            // overtaken. See the test `interrupted_watch_resumes_at_its_revision`.
             _ => {
                 stream.first_revision = stream.first_revision.or(revision);
                 stream.waiting.push_back(event);
@@ -269,8 +301,8 @@ impl Network {
 
     /// Sends the waiting events of all streams whose link works again.
     ///
-    /// A receiver that missed revisions up to `compacted` can't resume its watch. Instead it gets
-    /// `reread`: the event with what is stored now.
+    /// `compacted` is the revision up to which the store has deleted its history. `reread` returns
+    /// an event with the store's current state, for a receiver that has missed a deleted revision.
     pub(crate) fn resume_streams(
         &mut self,
         ctx: &mut Context,
@@ -288,6 +320,9 @@ impl Network {
             }
             let mut waiting = std::mem::take(&mut stream.waiting);
             let first_revision = stream.first_revision.take();
+            // The history was compacted while this watcher was cut off. A real store could not send
+            // the missed revisions any more, so the watcher gets only the current state. See the
+            // test `watch_behind_a_compaction_rereads_the_leases`.
             if first_revision.is_some_and(|first| first <= compacted) {
                 waiting.retain(|event| !is_watch_event(event));
                 waiting.extend(reread(to));
@@ -302,8 +337,8 @@ impl Network {
         }
     }
 
-    /// Drops the watch events that have not arrived: a restored store sends nothing of what it has
-    /// lost.
+    /// Drops all watch events that have not arrived yet. This is for a restore from a backup, after
+    /// which the store must not report revisions that it has lost.
     pub(crate) fn drop_watch_events(&mut self, ctx: &mut Context) {
         ctx.queue.remove(is_watch_event);
         for stream in self.streams.values_mut() {
@@ -312,7 +347,8 @@ impl Network {
         }
     }
 
-    /// Drops the waiting events of a process that restarts.
+    /// Drops the events that the store's stream to a process has held back. It is called when the
+    /// process stops or starts, because the events were meant for its previous incarnation.
     pub(crate) fn reset_stream(&mut self, to: Process) {
         if let Some(stream) = self.streams.get_mut(&to) {
             stream.waiting.clear();
@@ -320,7 +356,8 @@ impl Network {
         }
     }
 
-    /// Time at which the last streamed event arrives.
+    /// The time by which all events have arrived that the store has sent in its streams so far.
+    /// Events that are held back by a blocked link don't count.
     pub(crate) fn last_stream_arrival(&self) -> ClusterTime {
         let arrivals = self.streams.values().map(|stream| stream.last_arrival);
         arrivals.max().unwrap_or(ClusterTime::ZERO)
@@ -337,7 +374,8 @@ impl Network {
         is_corrupted
     }
 
-    /// Draws the extra delay of ordered data; `None` if it has to wait.
+    /// Draws the delay that the faults of a link add to an event of a stream, or to a packet of a
+    /// connection. `None` if the link is blocked, so that the data has to wait.
     pub(crate) fn draw_stream_delay(
         &self,
         from: Process,
@@ -363,6 +401,7 @@ impl Network {
         Some(delay)
     }
 
+    /// Draws what the faults of a link do to one message.
     fn draw_delivery(
         &self,
         from: Process,
@@ -402,7 +441,8 @@ impl Network {
                 FaultKind::Corrupt(_) | FaultKind::CutWatch | FaultKind::LagWatch(_) => {}
             }
         }
-        // A copy takes the same slow link.
+        // A slow link also delays the duplicate, which could otherwise arrive long before the
+        // message itself. See the scenario `duplicate-on-slow-link`.
         let duplicate = duplicate.map(|delay| delay + slow);
         Delivery {
             message,
@@ -416,6 +456,8 @@ impl Network {
     }
 }
 
+/// Whether an event reports a stored revision to a node or a driver. Streams also carry other
+/// events, such as changes of the topology.
 fn is_watch_event(event: &Event) -> bool {
     match event {
         Event::Watch { .. } => true,

@@ -1,5 +1,10 @@
-//! What the operations of a scenario do, the end of all faults, and admin commands. `schedule.rs`
-//! decides when they run.
+//! Carries out operations. An *operation* is a fault, such as a crash or a cut link, or a change
+//! that an operator could make, such as a drain. Most operations come from the scenario, and
+//! `schedule.rs` decides when they run. During `leasehold run`, they can also be requested over
+//! HTTP, as a [`ClusterRequest`].
+//!
+//! This file also ends all faults at the scenario's `heal` time. If you add a fault that lasts for
+//! a while, end it there too.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,23 +27,29 @@ use crate::cluster::network::{FaultKind, LinkFault};
 use crate::cluster::process::{ActiveFaults, CrashTrigger, ServiceFault, SimulatedDriver};
 use crate::cluster::serving::Guard;
 
-/// What is left of an operation after it has run.
+/// The result of starting an operation: how long its effect lasts, or what the caller still has to
+/// do.
 pub(super) enum Effect {
-    /// The operation goes on until this time, which may be now.
+    /// The operation's effect lasts until this time. For an operation without a duration, that is
+    /// the current time.
     Until(ClusterTime),
-    /// The operation has changed a clock for good.
+    /// The effect never ends. That is the case for a step or a drift of a clock.
     Endless,
-    /// The node with this index stays down.
+    /// The node with this index has crashed, and stays down until something else starts it.
     Crashed(usize),
-    /// The caller must send this change to a driver. `None` if there is nothing to change.
+    /// The operation is an operator's command, so the caller must send this change of the cluster
+    /// record to a driver. `None` if there is nothing to change.
     Command(Option<RecordChange>),
 }
 
-/// Operations of the scenario.
 impl Cluster {
+    /// Starts an operation now, and schedules its end if it has one.
     pub(super) fn run_operation(&mut self, operation: &Operation) -> Effect {
-        // A step of a clock can end leases at once. Without this update, they would seem to have
-        // ended at the previous one, before the fault.
+        // If a node's clock jumps forward, its leases can expire at once. The next `update_serving`
+        // computes from the new clock when they expired, which gives a time in the past, though
+        // never before the previous update. So update right before the jump, or the outage would
+        // seem to begin before the fault. See the test
+        // `step_of_a_clock_interrupts_a_node_only_until_it_has_measured_the_time`.
         if matches!(operation.action, Action::WrongClock | Action::StepClock) {
             self.update_serving();
         }
@@ -60,7 +71,8 @@ impl Cluster {
             Action::StopNode => {
                 let node = self.select_node(operation);
                 self.shut_down_node(node, downtime, None);
-                // The node first waits for its leases to expire.
+                // The node keeps running until its leases have expired, so its downtime begins up
+                // to one lease interval from now.
                 let interval = self.ctx.scenario.timings.lease_interval;
                 return Effect::Until(self.ctx.now + interval + downtime);
             }
@@ -77,7 +89,7 @@ impl Cluster {
             }
             Action::RestartStorm => {
                 let node = self.select_node(operation);
-                let interval = downtime.saturating_add(self.settling_time());
+                let interval = downtime.saturating_add(self.startup_time());
                 let restarts = u64::from(operation.count());
                 for restart in 0..restarts {
                     self.restart_node(node, interval.times(restart), downtime);
@@ -239,7 +251,9 @@ impl Cluster {
         }
     }
 
-    /// The processes that a setting of a valid operation names; otherwise all.
+    /// Returns the processes that the `target`, `from` or `to` of a validated operation refers to.
+    /// The name `active` means the driver that is active now, and `standby` means the driver with
+    /// the next index. Without a name, all processes are selected.
     fn select(&self, name: &Option<String>) -> ProcessSelector {
         let driver = |offset| {
             ProcessSelector::One(Process::Driver(
@@ -253,7 +267,8 @@ impl Cluster {
         }
     }
 
-    /// Index of the node that an operation names; otherwise each node in turn.
+    /// The index of the node that an operation names. If it names none, each call picks the next
+    /// member of the cluster in turn.
     fn select_node(&mut self, operation: &Operation) -> usize {
         let name = operation.node.as_deref();
         let named = name.and_then(|name| self.names.node(name).ok());
@@ -266,7 +281,8 @@ impl Cluster {
         })
     }
 
-    /// Index of the driver that an operation names; otherwise the active one.
+    /// The index of the driver that an operation names. If it names none, this is the active
+    /// driver, or else the first one that is up.
     pub(super) fn select_driver(&self, operation: &Operation) -> Option<usize> {
         if operation.target.is_none() {
             return self.active_or_first_driver();
@@ -287,7 +303,8 @@ impl Cluster {
             .schedule(stopped_at + downtime, Event::NodeUp(node));
     }
 
-    /// Lets a node begin a request to each group that it serves.
+    /// Carries out `long-requests`: the node begins a request for each group that it serves, and
+    /// keeps these requests open until `end`.
     fn begin_requests(&mut self, index: usize, end: ClusterTime) {
         let now = self.ctx.now;
         let node = &mut self.nodes[index];
@@ -305,8 +322,12 @@ impl Cluster {
             .schedule(end, Event::RequestsEnd { index, id, groups });
     }
 
-    /// Lets a node begin a request that ends by itself to each group that it serves.
+    /// Carries out `timed-requests`: the node gives out a guard for each group that it serves, as
+    /// it would to a service in another process. These requests are never ended explicitly, so each
+    /// lasts until the deadline of its guard.
     fn begin_timed_requests(&mut self, index: usize) {
+        // Another fault, such as a pause, keeps the node from answering clients, so it gives out no
+        // guards. The scenario `lease-expires-before-freeze-is-reported` reaches this.
         if !self.nodes[index].can_answer() {
             return;
         }
@@ -418,6 +439,8 @@ impl Cluster {
                 _ => clock.drift(now, operation.ppm()),
             }
         }
+        // Let the nodes notice the change of their clocks at once. A paused node notices it when it
+        // resumes.
         for index in 0..self.nodes.len() {
             if target.covers(Process::Node(index)) && !self.nodes[index].is_paused() {
                 self.step_connected_node(index, |_, _| {});
@@ -425,8 +448,8 @@ impl Cluster {
         }
     }
 
-    /// Lets a node give up some of the groups that it serves. Half of them name a random replica as
-    /// the next holder.
+    /// Lets a node give up the leases of up to `count` groups that it serves. If the model has
+    /// handovers, the node names a random replica as the successor for about half of them.
     fn resign(&mut self, index: usize, count: usize) {
         let Some((replica, physical)) = self.nodes[index].replica(self.ctx.now) else {
             return;
@@ -454,7 +477,10 @@ impl Cluster {
         }
     }
 
-    /// Ends all faults.
+    /// Ends all faults, at the scenario's `heal` time, and starts the processes that are down. Only
+    /// the effects of `step-clock` and `drift-clock` remain. If the scenario sets `crash-at-heal`,
+    /// it can also happen that one node and one driver crash for good, and the cluster must then
+    /// recover without them.
     pub(super) fn heal(&mut self) {
         let pending_until = self
             .network
@@ -477,9 +503,10 @@ impl Cluster {
         self.heal_drivers();
     }
 
-    /// Draws the process that crashes for good when the faults end, in one of `odds` runs. It is
-    /// never the only one.
-    fn draw_lost(&mut self, count: usize, odds: usize) -> Option<usize> {
+    /// Draws whether one of `count` processes crashes for good at the scenario's `heal`, and
+    /// returns the index of that process. The chance of a crash is 1 in `odds`. There is never a
+    /// crash if the scenario does not set `crash-at-heal`, or if `count` is 1.
+    fn draw_permanent_crash(&mut self, count: usize, odds: usize) -> Option<usize> {
         let may_crash = self.ctx.scenario.crash_at_heal && count > 1;
         let drawn = may_crash.then(|| self.ctx.rng.random_range(0..odds * count));
         drawn.filter(|index| *index < count)
@@ -487,7 +514,11 @@ impl Cluster {
 
     fn heal_nodes(&mut self) {
         let members = self.member_indexes();
-        let lost = self.draw_lost(members.len(), 3).map(|drawn| members[drawn]);
+        let lost = self
+            .draw_permanent_crash(members.len(), 3)
+            .map(|drawn| members[drawn]);
+        // If the cluster's only driver runs on the node that was drawn to crash for good, the node
+        // is spared, because the cluster could not recover without a driver.
         let lost =
             lost.filter(|node| self.drivers.len() > 1 || self.voters.driver_on(*node).is_none());
         for index in members {
@@ -498,7 +529,9 @@ impl Cluster {
                 fault.end = self.ctx.now.min(fault.end);
             }
             node.clock.set_right();
-            // A node can't take back the announcement of its end.
+            // The `heal` has come in the middle of this node's planned stop. A node that has
+            // announced its stop can't take that back, so it is restarted. The scenario
+            // `crash-during-planned-stop-1` reaches this.
             if node.leaving_since.is_some() {
                 self.crash_node(index);
             }
@@ -510,12 +543,13 @@ impl Cluster {
         }
     }
 
-    /// Ends the faults of the drivers, and starts those that are down. One may stay down, or does
-    /// so with its node.
+    /// Ends the faults of the drivers, and starts those that are down. If the scenario sets
+    /// `crash-at-heal`, it can happen that one driver crashes for good instead. That does not apply
+    /// to drivers that run on nodes, which only crash for good together with their node.
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
         let lost = self
-            .draw_lost(count, 4)
+            .draw_permanent_crash(count, 4)
             .filter(|_| self.voters.host_of(0).is_none());
         for index in 0..count {
             let driver = &mut self.drivers[index];
@@ -531,12 +565,12 @@ impl Cluster {
     }
 }
 
-/// A request of an administrator.
+/// A request that an operator sends to the simulated cluster of `leasehold run`, over HTTP.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClusterRequest {
-    /// A command to the driver.
+    /// A command that a real cluster also takes, such as a drain. It goes to the active driver.
     Command(AdminCommand),
-    /// An operation of a simulated cluster, once and now.
+    /// An operation as in a scenario, such as a fault. It runs immediately, and only once.
     Operation(Box<Operation>),
 }
 
@@ -551,8 +585,11 @@ impl fmt::Display for ClusterRequest {
 
 #[doc(hidden)]
 impl Cluster {
-    /// Executes a request at a time, but not after the next event. Returns the outputs that result
-    /// at once. One of these or of the later ones is its [`ClusterEvent::Answered`].
+    /// Executes a request at the time `at`, or at the time of the next event if that is earlier.
+    /// Returns the outputs that result at once.
+    ///
+    /// The answer is a [`ClusterEvent::Answered`] with this `id`. It is among these outputs, or
+    /// among those of a later step if a driver has to answer.
     pub fn execute(
         &mut self,
         at: ClusterTime,
@@ -593,6 +630,8 @@ impl Cluster {
         Ok(())
     }
 
+    /// Refuses an operation that was requested over HTTP if it is invalid, or if it would have no
+    /// effect in the cluster's current state.
     fn check_operation(&self, operation: &Operation) -> Result<(), AdminError> {
         let conflict = |reason: String| Err(AdminError::Conflict(reason));
         let valid = operation

@@ -1,10 +1,12 @@
-//! [`MeasuredOutages`]: the outages that really happen in a simulated cluster. `run` stores them,
-//! and `check` reports them.
+//! Combines the unserved partitions of a simulated cluster into outages. `serving.rs` reports here
+//! when a partition loses or regains its server. `leasehold run` stores the resulting outages, and
+//! `leasehold check` prints them.
 //!
-//! The times and the partitions come from what the nodes serve. The cause and most steps of the
-//! timeline come from the active driver, which records its own estimate of each outage. That
-//! estimate often arrives seconds after the start, and sometimes after the end, so the cause is
-//! `unknown` at first.
+//! The times and the partitions of an outage are *measured*: they come from what the nodes really
+//! serve. The active driver also records each outage, as far as it can tell, and this file calls
+//! that outage record an *estimate*. An estimate *explains* a measured outage by supplying its
+//! cause and most steps of its timeline. It often arrives seconds after the start of the outage,
+//! and sometimes after the end, so the cause is `unknown` at first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,54 +20,70 @@ use leasehold_metadata::outages::{
     Outage, OutageCause, OutageRecord, OutageStep, StepKind, StoredOutages,
 };
 
-/// Groups that lose their server at most this long after the start of an outage belong to that
-/// outage. Nodes don't stop at exactly the same time when their leases expire.
+/// A partition joins an ongoing outage if it became unserved within this time of the outage's
+/// start. Some tolerance is needed, because the same expiration passes at slightly different times
+/// on different nodes.
 const MAX_START_SPREAD: Duration = Duration::from_millis(500);
 
-/// An estimate can explain an outage that it misses by up to this time, because the driver knows
-/// many times only from the reports of nodes.
+/// A driver's record of an outage still matches a measured outage if the two are up to this far
+/// apart in time. The driver's times are imprecise, because it learns many of them only from the
+/// reports of nodes.
 const MAX_ESTIMATE_ERROR: Duration = Duration::from_secs(1);
 
-/// An outage that has ended can still get an explanation for this long.
+/// How long an outage is kept after its end, so that a late outage record of the driver can still
+/// supply its cause.
 const MAX_EXPLANATION_DELAY: Duration = Duration::from_secs(60);
 
-/// The outages that are going on, and those that have just ended.
+/// The outages of a simulated cluster that are going on or have ended recently, as measured from
+/// what the nodes really serve.
 #[derive(Debug, Default)]
 pub struct MeasuredOutages {
     by_number: BTreeMap<u64, MeasuredOutage>,
     last_number: u64,
-    /// For each group that is not served yet, the number of its outage.
-    waits_in: GroupMap<u64>,
-    /// The numbers of the outages that have changed since [`take_changes`](Self::take_changes).
+    /// For each partition that is in an outage and still unserved, the number of that outage.
+    outage_of_group: GroupMap<u64>,
+    /// The numbers of the outages that have changed since the last call of
+    /// [`take_changes`](Self::take_changes).
     changed: BTreeSet<u64>,
     last_ended: Option<Outage>,
-    /// The driver that has become active last. A replaced driver sees its leases expire although
-    /// they are served, so its estimates are ignored.
+    /// The index of the driver that became active most recently. The outage records of other
+    /// drivers are ignored. A replaced driver does not see the renewals of the new one, so it
+    /// reports outages that don't exist.
     active_driver: usize,
-    /// The open estimates of that driver, by the numbers in its own log.
+    /// The active driver's records of the outages that it considers to be still going on, by their
+    /// numbers in the driver's log. They are kept in case the simulator measures the same outage
+    /// only later, and then needs its cause.
     estimates: BTreeMap<u64, Estimate>,
 }
 
 #[derive(Debug)]
 struct MeasuredOutage {
     record: OutageRecord,
-    waiting: GroupSet,
-    /// Indexes of the nodes that have served the groups last.
+    /// The partitions of this outage that are not served again yet. The outage ends when none is
+    /// left.
+    unserved_groups: GroupSet,
+    /// The indexes of the nodes that served the partitions before the outage.
     servers: BTreeSet<u16>,
-    /// The group that was served again last.
+    /// The partition that was served again most recently. Once the outage has ended, this is the
+    /// one that has determined its length.
     last_served: Option<GroupId>,
     first_served_at: Option<ClusterTime>,
-    /// The number of the active driver's estimate that explains the outage.
+    /// Identifies the driver's outage record from which this outage has copied its cause, by the
+    /// record's number in the driver's log. `None` if no record of the active driver has matched
+    /// yet.
     explained_by: Option<u64>,
-    /// For how long the estimate that explains the outage overlaps it.
-    explained_for: Duration,
+    /// For how long this outage overlaps the driver's outage record that has supplied its cause.
+    /// Another of the driver's records replaces the cause only if it overlaps at least as long.
+    explanation_overlap: Duration,
 }
 
-/// An outage as the driver has recorded it.
+/// An outage as the active driver has recorded it. Its times are on the driver's clock, and less
+/// exact than the measured ones, but it has a cause.
 #[derive(Debug)]
 struct Estimate {
     record: Arc<OutageRecord>,
-    /// How far the driver's clock was ahead of true time.
+    /// How far the driver's clock was ahead of the simulator's true time when the driver reported
+    /// the outage.
     clock_ahead: SignedDuration,
 }
 
@@ -79,20 +97,24 @@ impl MeasuredOutage {
     fn new(record: OutageRecord) -> Self {
         Self {
             record,
-            waiting: GroupSet::default(),
+            unserved_groups: GroupSet::default(),
             servers: BTreeSet::new(),
             last_served: None,
             first_served_at: None,
             explained_by: None,
-            explained_for: Duration::ZERO,
+            explanation_overlap: Duration::ZERO,
         }
     }
 
-    /// For how long an estimate overlaps this outage. `None` if it is about another outage. The
-    /// estimate must list the group that has waited longest, because that group determines the
-    /// length.
+    /// For how long the outage that the driver has recorded in `estimate` overlaps this measured
+    /// one, plus [`MAX_ESTIMATE_ERROR`]. Returns `None` if the driver's record is about another
+    /// outage.
+    ///
+    /// Besides overlapping in time, the driver's record must list a partition that determines the
+    /// length of this outage. That is the first of the partitions that are still unserved or, after
+    /// the outage, the partition that was served again last.
     fn overlap(&self, estimate: &Estimate, now: ClusterTime) -> Option<Duration> {
-        let slowest = self.waiting.iter().next().or(self.last_served)?;
+        let slowest = self.unserved_groups.iter().next().or(self.last_served)?;
         if !estimate.record.groups.contains(&slowest) {
             return None;
         }
@@ -104,31 +126,37 @@ impl MeasuredOutage {
         (to + MAX_ESTIMATE_ERROR).checked_duration_since(from)
     }
 
-    /// Takes the cause and the steps of an estimate, unless another one has overlapped this outage
-    /// for longer. Returns whether that has changed the record.
+    /// Copies the cause and the timeline of an outage that the driver has recorded into this
+    /// measured outage. Does nothing if the record is about another outage, or if the cause was
+    /// already copied from a record that overlaps this outage for longer. Returns whether this
+    /// outage has changed.
     fn explain(&mut self, estimate: &Estimate, now: ClusterTime) -> bool {
         let Some(overlap) = self.overlap(estimate, now) else {
             return false;
         };
-        // A driver that was frozen sees only that its clock is wrong, and its times are wrong too.
+        // After its machine was frozen, a driver only notices that its clock is wrong, and records
+        // that as the cause, with wrong times. Ignore this record, and keep the true cause: no
+        // driver was running. The scenario `single-driver-sets-clock-back` reaches this.
         if self.record.outage.cause == OutageCause::NoDriver
             && estimate.record.outage.cause == OutageCause::WrongClock
         {
             return false;
         }
         let number = Some(estimate.record.outage.number);
-        if number != self.explained_by && overlap < self.explained_for {
+        if number != self.explained_by && overlap < self.explanation_overlap {
             return false;
         }
         self.explained_by = number;
-        self.explained_for = overlap;
+        self.explanation_overlap = overlap;
         let before = self.record.clone();
         let record = &mut self.record;
         let estimated = &estimate.record.outage;
         if estimated.cause != OutageCause::Unknown {
             record.outage.cause = estimated.cause;
         }
-        // The servers of an earlier run are not known.
+        // If the outage began before this simulation started, we have not seen which nodes served
+        // the partitions. Take the nodes that the driver names instead. The test
+        // `estimate_supplies_the_cause_but_not_the_times` reaches this.
         if record.outage.nodes.is_empty() {
             record.outage.nodes.clone_from(&estimated.nodes);
         }
@@ -148,19 +176,21 @@ impl MeasuredOutage {
         record.outage != before.outage || record.timeline != before.timeline
     }
 
-    /// Writes the measurements into the record, and ends the outage if no group waits.
+    /// Writes the current measurements into the outage record, and ends the outage if all its
+    /// partitions are served again. `name_of` returns the name of the node with an index.
     fn update_record(&mut self, now: ClusterTime, name_of: impl Fn(u16) -> Option<NodeName>) {
         let record = &mut self.record;
         let outage = &mut record.outage;
         outage.partitions = record.groups.len() as u64;
-        outage.unserved = self.waiting.len() as u64;
+        outage.unserved = self.unserved_groups.len() as u64;
         outage
             .nodes
             .extend(self.servers.iter().copied().filter_map(name_of));
         outage.nodes.sort();
         outage.nodes.dedup();
-        if self.waiting.is_empty() {
-            // An outage of some microseconds must not seem to have no duration.
+        if self.unserved_groups.is_empty() {
+            // Outage records store whole milliseconds. Round a shorter outage up to one
+            // millisecond, so that its duration is not shown as zero.
             outage.to = Some(now.floor_millis().max(outage.from + MILLISECOND));
         }
         let (from, to) = (outage.from, outage.to);
@@ -174,7 +204,9 @@ impl MeasuredOutage {
             });
         };
         add_step(from, StepKind::ServingStopped, "serving stopped");
-        // All groups of a batch reach their nodes within milliseconds, which is worth no step.
+        // Add the step "first partitions served again" only if that happened more than
+        // `MAX_START_SPREAD` ago. If all partitions come back within milliseconds, the step would
+        // only duplicate "all partitions served again".
         if let Some(time) = self.first_served_at
             && time + MAX_START_SPREAD < now
         {
@@ -188,7 +220,8 @@ impl MeasuredOutage {
 }
 
 impl MeasuredOutages {
-    /// The oldest outage that is going on. If there is none, the one that has ended last.
+    /// The oldest outage that is still going on, or else the one that ended last. `None` if there
+    /// has been no outage.
     pub fn current_or_last(&self) -> Option<&Outage> {
         let outages = self.by_number.values().map(|known| &known.record.outage);
         outages
@@ -197,18 +230,19 @@ impl MeasuredOutages {
             .or(self.last_ended.as_ref())
     }
 
-    /// Continues the log of an earlier run. The groups of its open outages wait again, if they
-    /// still exist.
+    /// Continues the outage log that an earlier `leasehold run` has stored. Outages that had not
+    /// ended go on, and their partitions count as unserved again, except those that were dropped.
     pub(crate) fn resume(&mut self, stored: StoredOutages, exists: impl Fn(GroupId) -> bool) {
         self.last_number = stored.progress.number;
-        // A group that several outages list can only be waiting in the newest.
+        // If several outages list the same partition, it can only still be unserved in the newest
+        // one. So go through them from the newest to the oldest.
         for record in stored.open.into_iter().rev() {
             let number = record.outage.number;
             let mut outage = MeasuredOutage::new(record);
             for group in outage.record.groups.iter() {
-                if exists(group) && !self.waits_in.contains_key(&group) {
-                    self.waits_in.insert(group, number);
-                    outage.waiting.insert(group);
+                if exists(group) && !self.outage_of_group.contains_key(&group) {
+                    self.outage_of_group.insert(group, number);
+                    outage.unserved_groups.insert(group);
                 }
             }
             self.last_number = self.last_number.max(number);
@@ -217,10 +251,11 @@ impl MeasuredOutages {
         }
     }
 
-    /// Records that no node has served a group since a time. `server` is the index of the node that
-    /// has served it last. A group that is in an outage already stays there.
+    /// Adds a partition that has been unserved from the time `since` to an ongoing outage that
+    /// began at about the same time, or else to a new outage. `server` is the index of the node
+    /// that served it last. A partition that is already in an outage stays there.
     pub(crate) fn on_unserved(&mut self, group: GroupId, since: ClusterTime, server: Option<u16>) {
-        if self.waits_in.contains_key(&group) {
+        if self.outage_of_group.contains_key(&group) {
             return;
         }
         let since = since.floor_millis();
@@ -241,25 +276,27 @@ impl MeasuredOutages {
         });
         outage.record.outage.from = outage.record.outage.from.min(since);
         Arc::make_mut(&mut outage.record.groups).insert(group);
-        outage.waiting.insert(group);
+        outage.unserved_groups.insert(group);
         outage.servers.extend(server);
-        self.waits_in.insert(group, number);
+        self.outage_of_group.insert(group, number);
         self.changed.insert(number);
     }
 
-    /// Records that a group has a server again, or was dropped.
+    /// Records that a partition is served again, or was dropped. If it was the last one of its
+    /// outage, the next call of [`take_changes`](Self::take_changes) ends the outage.
     pub(crate) fn on_served(&mut self, group: GroupId, now: ClusterTime) {
-        if let Some(number) = self.waits_in.remove(&group)
+        if let Some(number) = self.outage_of_group.remove(&group)
             && let Some(outage) = self.by_number.get_mut(&number)
         {
-            outage.waiting.remove(&group);
+            outage.unserved_groups.remove(&group);
             outage.last_served = Some(group);
             outage.first_served_at.get_or_insert(now.floor_millis());
             self.changed.insert(number);
         }
     }
 
-    /// A driver has become active, and reports all its open estimates anew.
+    /// Forgets the outage records of the previous driver when another one becomes active. The new
+    /// driver will report the ongoing outages again.
     pub(crate) fn on_active_driver(&mut self, driver: usize) {
         self.active_driver = driver;
         self.estimates.clear();
@@ -268,8 +305,9 @@ impl MeasuredOutages {
         }
     }
 
-    /// Takes an outage that a driver has recorded, on a clock that is ahead of true time by
-    /// `clock_ahead`. Returns the outages whose explanation has changed.
+    /// Uses an outage that a driver has recorded to supply the cause and the timeline of the
+    /// measured outages that match it. `clock_ahead` is how far the driver's clock is ahead of true
+    /// time. Returns the measured outages that have changed.
     pub(crate) fn on_estimate(
         &mut self,
         driver: usize,
@@ -277,6 +315,9 @@ impl MeasuredOutages {
         clock_ahead: SignedDuration,
         now: ClusterTime,
     ) -> Vec<Arc<OutageRecord>> {
+        // A driver that was replaced without noticing believes that the leases expire, although the
+        // new driver renews them. Its records would supply false causes. See the test
+        // `estimate_supplies_the_cause_but_not_the_times`.
         if driver != self.active_driver {
             return Vec::new();
         }
@@ -298,13 +339,15 @@ impl MeasuredOutages {
         explained
     }
 
-    /// Whether any group is in an outage.
+    /// Whether an outage is going on, which means that at least one of its partitions is still
+    /// unserved.
     pub(crate) fn is_any_open(&self) -> bool {
-        !self.waits_in.is_empty()
+        !self.outage_of_group.is_empty()
     }
 
-    /// Gives the open outages without a cause the cause `no-driver`. Call it when the stored leases
-    /// have expired while no driver runs, because no driver can then record that.
+    /// Sets the cause `no-driver` for all ongoing outages that have no cause yet. The cluster calls
+    /// this when the stored leases have expired while no driver is running, because then there is
+    /// no driver to supply a cause.
     pub(crate) fn blame_missing_driver(&mut self) {
         for (number, known) in &mut self.by_number {
             let outage = &mut known.record.outage;
@@ -315,8 +358,9 @@ impl MeasuredOutages {
         }
     }
 
-    /// Ends the outages in which no group waits. Returns the outages that have begun, changed or
-    /// ended since the last call, ascending by number.
+    /// Ends the outages whose partitions are all served again. Returns the outages that have begun,
+    /// changed or ended since the last call, ordered by their numbers. `name_of` returns the name
+    /// of the node with an index.
     pub(crate) fn take_changes(
         &mut self,
         now: ClusterTime,
@@ -411,7 +455,8 @@ mod tests {
                 outages.on_estimate(driver, estimate, SignedDuration::ZERO, at_ms(20_000));
             explained.first().map(|record| record.outage.clone())
         };
-        // These are of another driver, of another group, and of another time.
+        // These three records don't match the outage: the first is from a driver that is not
+        // active, the second names another partition, and the third is too late.
         assert_eq!(explain(1, estimate(NoDriver, 0, 10_000, 13_000)), None);
         assert_eq!(explain(0, estimate(StoreSlow, 1, 10_000, 13_000)), None);
         assert_eq!(explain(0, estimate(StoreSlow, 0, 15_000, 16_000)), None);

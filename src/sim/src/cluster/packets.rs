@@ -1,5 +1,9 @@
-//! Carries packets between the drivers and nodes that have connections, as sockets do between
-//! processes.
+//! Does for simulated drivers and nodes what the socket code does for real ones. It opens and
+//! closes connections, passes arriving bytes to the state machines, takes the packets that they
+//! want to send, and sets their timers.
+//!
+//! In the model `leasehold`, every offer, answer and renewal between a driver and a node passes
+//! through here. `connections.rs` simulates the way from one end to the other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +45,8 @@ impl Cluster {
     }
 
     fn on_packet(&mut self, id: ConnectionId, at: Process, bytes: &[u8]) {
+        // If the sender has stopped sending because the connection was full, for example behind a
+        // blocked link, wake it as soon as possible. See the scenario `update-blocked-halfway`.
         match self.connections.on_arrived(&self.ctx, id, at, bytes.len()) {
             Some(Process::Node(index)) => self.set_node_timer(index, self.ctx.now),
             Some(_) => self
@@ -57,7 +63,7 @@ impl Cluster {
         }
     }
 
-    /// Closes a connection at one end.
+    /// Closes the end of a connection at the process `at`, and tells that process about it.
     fn close_connection(&mut self, id: ConnectionId, at: Process) {
         let Some((node, driver)) = self.connections.ends(id, at) else {
             return;
@@ -79,7 +85,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a driver's pending packets, as far as the connection takes them, and sets its timer.
+    /// Sends the packets that a driver has for one connection, until the connection is full. Then
+    /// closes the connection if the driver asks for that, or else sets the timer for the next call.
     pub(super) fn transmit_from_driver(&mut self, index: usize, id: ConnectionId) {
         let at = Process::Driver(index);
         let clocks = self.drivers[index].clocks(self.ctx.now);
@@ -106,8 +113,12 @@ impl Cluster {
             .set_driver_timer(&mut self.ctx, id, next_at);
     }
 
-    /// Calls a method of a node with its local time, and carries out what follows. Does nothing for
-    /// a node that is down or watches the store.
+    /// Runs `call` on a node, with the time of the node's monotonic clock, and then does everything
+    /// that the node asks for. This function opens the node's connections, sends its packets, sets
+    /// its timer, reports its events, and stops the node if it has finished a planned stop or has
+    /// failed.
+    ///
+    /// Does nothing if the node is down, or if it watches the store instead of having connections.
     pub(super) fn step_connected_node(
         &mut self,
         index: usize,
@@ -122,7 +133,8 @@ impl Cluster {
         call(node, now);
         let has_left = node.has_left(now);
         if has_left {
-            for (driver, bytes) in last_bytes(node, self.drivers.len(), now, wall_clock) {
+            for (driver, bytes) in close_and_take_packets(node, self.drivers.len(), now, wall_clock)
+            {
                 if let Some(id) = self.connections.at_node(index, driver) {
                     self.connections
                         .send(&mut self.ctx, &self.network, id, at, bytes);
@@ -132,6 +144,9 @@ impl Cluster {
         let mut opened = Vec::new();
         while let Some(driver) = node.poll_connect(now) {
             let to = Process::Driver(driver);
+            // During a `wrong-store` fault, a driver of another cluster or generation answers at
+            // this address. The node must reject it, and the checker reports a violation if it does
+            // not. See the test `cluster_recovers_from_a_wrong_store_and_in_a_new_generation`.
             if self.drivers[driver].running.is_none()
                 && self.ctx.now < self.drivers[driver].wrong_store_until
                 && follows_stray_driver(&self.ctx, &self.first_catalog, node, now, driver)
@@ -146,8 +161,10 @@ impl Cluster {
             } else {
                 node.on_connected(now, driver, None);
                 let connection = self.connections.open(index, driver);
-                // A paused driver must not run until its pause ends, so it gets an event that waits
-                // in its mailbox (`frozen-driver-accepts-nothing.toml`).
+                // A node can connect to a paused driver, but the driver must not handle the
+                // connection before its pause ends, or it could send a heartbeat while it is
+                // paused. So the new connection is queued as an event, which waits until the driver
+                // resumes. See the scenario `frozen-driver-accepts-nothing`.
                 if self.drivers[driver].mailbox.is_paused() {
                     let accepted = ConnectionEvent::Accepted { connection, driver };
                     self.ctx.schedule_on_connection(self.ctx.now, accepted);
@@ -189,13 +206,21 @@ impl Cluster {
         for output in outputs {
             self.on_connected_node_output(index, output);
         }
-        // The node may have measured the time anew, and found that its leases are still valid.
+        // After its wall clock has jumped forward, a node treats its leases as expired until it has
+        // measured the driver's time again. If `call` has completed that measurement, the node
+        // serves again, although it has no new leases. So mark the node for an update of `serving`,
+        // or the outage would seem to last until the next periodic update. See the test
+        // `step_of_a_clock_interrupts_a_node_only_until_it_has_measured_the_time`.
         if self.serving.holds_expired_leases(index) {
             self.changed_nodes.push(index);
         }
         if has_left {
             self.stop_node(index);
         } else if has_failed {
+            // The node can't continue under its id, for example because cluster time went back. It
+            // starts again at once with a new id. This counts as a restart of its process only if
+            // `Node::end` has asked for the process to end. See the scenario
+            // `single-driver-sets-clock-back`.
             self.stop_node(index);
             self.nodes[index].has_failed = true;
             self.nodes[index].given_up_id = given_up_id;
@@ -203,7 +228,8 @@ impl Cluster {
         }
     }
 
-    /// Sets the timer of a node, unless it is due earlier.
+    /// Wakes a node at the time `when`, unless it will be woken earlier anyway. The timer is at
+    /// least a millisecond away, so that simulated time always advances.
     pub(super) fn set_node_timer(&mut self, index: usize, when: ClusterTime) {
         let when = when.max(self.ctx.now + MILLISECOND);
         let node = &mut self.nodes[index];
@@ -221,7 +247,9 @@ impl Cluster {
                 self.nodes[index].report_applied(&mut self.ctx, update, &changes);
                 self.changed_nodes.push(index);
             }
-            // A simulated replica gets ready by itself.
+            // The node is the successor in a handover, and a real program would now prepare to
+            // serve these groups. In the simulation there is nothing to prepare, and the node sends
+            // Ready by itself.
             NodeOutput::Preparing(_) => {}
             NodeOutput::Offered(offer) => self.ctx.emit(ClusterEvent::OfferReceived(index, offer)),
             NodeOutput::Answered(answer) => {
@@ -242,9 +270,10 @@ impl Cluster {
     }
 }
 
-/// Ends a node that has left. Returns its last packets for each driver in one piece, as a socket
-/// usually delivers them.
-fn last_bytes(
+/// Closes a node that has finished a planned stop. Returns the last bytes that the node sends to
+/// each driver, keyed by the driver's index. The packets for one driver are joined into one piece,
+/// because a real socket usually delivers them together.
+fn close_and_take_packets(
     node: &mut Node,
     drivers: usize,
     now: LocalTime,

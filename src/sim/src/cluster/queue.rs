@@ -1,4 +1,9 @@
-//! Cluster time, the event queue, and the hash of all processed events.
+//! The queue of future events, which drives simulated time, and the hash of the events that were
+//! handled.
+//!
+//! The cluster takes one event at a time from the queue, and moves its time forward to that event.
+//! The sequence of handled events is the *trace*. The same seed must always give the same trace,
+//! and comparing the hashes of two runs shows whether it did.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -7,37 +12,41 @@ use leasehold_format::model::time::ClusterTime;
 
 /// A queue of events, ordered by time. Events with the same time leave it in insertion order.
 pub(crate) struct EventQueue<E> {
-    /// Events are large: the heap moves only their places.
-    heap: BinaryHeap<Place>,
+    /// Orders the events. They are large and expensive to move, so the heap contains only their
+    /// indexes in `events`.
+    heap: BinaryHeap<HeapEntry>,
     events: Vec<Option<E>>,
-    /// Indexes of the free places in `events`.
+    /// Indexes of the slots in `events` that are empty and can be used again.
     free: Vec<usize>,
+    /// The number of events that were pushed so far. It orders events with the same time.
     sequence: u64,
 }
 
-/// The place of an event in the queue. The next event has the greatest one.
+/// The sort key of an event. `BinaryHeap` pops the greatest entry first, so the order is reversed:
+/// the earliest event has the greatest entry.
 #[derive(PartialEq, Eq)]
-struct Place {
+struct HeapEntry {
     at: ClusterTime,
     sequence: u64,
-    /// Index in `events`.
+    /// The index of the event in [`EventQueue::events`].
     index: usize,
 }
 
-impl Place {
-    /// Time and sequence number as one number, which is compared without a branch.
+impl HeapEntry {
+    /// Combines the time and the sequence number into one number. This is for speed: the processor
+    /// can compare two such numbers without a branch.
     fn order(&self) -> u128 {
         u128::from(self.at.micros()) << 64 | u128::from(self.sequence)
     }
 }
 
-impl Ord for Place {
+impl Ord for HeapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         other.order().cmp(&self.order())
     }
 }
 
-impl PartialOrd for Place {
+impl PartialOrd for HeapEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -58,18 +67,19 @@ impl<E> EventQueue<E> {
     /// Adds an event. It is inlined because events are expensive to copy.
     #[inline(always)]
     pub(crate) fn push(&mut self, at: ClusterTime, event: E) {
-        let index = self.add_place(at);
+        let index = self.add_entry(at);
         self.events[index] = Some(event);
     }
 
-    /// Adds the place of an event to the heap. Returns its index in `events`.
-    fn add_place(&mut self, at: ClusterTime) -> usize {
+    /// Reserves a slot in `events` for an event at this time, and adds its entry to the heap.
+    /// Returns the index of the slot.
+    fn add_entry(&mut self, at: ClusterTime) -> usize {
         let index = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
         self.sequence += 1;
-        self.heap.push(Place {
+        self.heap.push(HeapEntry {
             at,
             sequence: self.sequence,
             index,
@@ -77,9 +87,8 @@ impl<E> EventQueue<E> {
         index
     }
 
-    /// Removes the events that match.
     pub(crate) fn remove(&mut self, matches: impl Fn(&E) -> bool) {
-        self.heap.retain(|Place { index, .. }| {
+        self.heap.retain(|HeapEntry { index, .. }| {
             let removed = self.events[*index].take_if(|event| matches(event));
             if removed.is_some() {
                 self.free.push(*index);
@@ -88,21 +97,21 @@ impl<E> EventQueue<E> {
         });
     }
 
-    /// Time of the next event.
     pub(crate) fn next_at(&self) -> Option<ClusterTime> {
-        self.heap.peek().map(|place| place.at)
+        self.heap.peek().map(|entry| entry.at)
     }
 
-    /// Removes the next event; returns it with its time.
+    /// Removes the earliest event, and returns it with its time.
     #[inline(always)]
     pub(crate) fn pop(&mut self) -> Option<(ClusterTime, E)> {
-        let Place { at, index, .. } = self.heap.pop()?;
+        let HeapEntry { at, index, .. } = self.heap.pop()?;
         self.free.push(index);
         Some((at, self.events.get_mut(index)?.take()?))
     }
 }
 
-/// Hash of the processed events. Equal traces have equal hashes.
+/// A running hash of the events that a simulation has handled. It is used to verify that two runs
+/// had the same events in the same order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TraceHash(u64);
 
@@ -113,21 +122,18 @@ impl Default for TraceHash {
 }
 
 impl TraceHash {
-    /// Adds a word.
     pub(crate) fn add_word(&mut self, word: u64) {
         self.0 = (self.0 ^ word)
             .wrapping_mul(0x9E37_79B9_7F4A_7C15)
             .rotate_left(29);
     }
 
-    /// Adds several words.
     pub(crate) fn add_words(&mut self, words: &[u64]) {
         for word in words.iter() {
             self.add_word(*word);
         }
     }
 
-    /// Adds the length of a text and each of its bytes.
     pub(crate) fn add_text(&mut self, text: &str) {
         self.add_word(text.len() as u64);
         for byte in text.bytes() {
@@ -135,7 +141,6 @@ impl TraceHash {
         }
     }
 
-    /// The hash so far.
     pub(crate) fn value(self) -> u64 {
         self.0
     }

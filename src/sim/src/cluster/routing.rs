@@ -1,5 +1,9 @@
-//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store,
-//! stored leases.
+//! Runs the drivers, and the nodes that watch the store, and passes their outputs on to the
+//! processes that they are for.
+//!
+//! A driver's requests go to the store from here, and stored revisions come back to the watchers.
+//! In the model `ignite-3`, the offers and their answers also pass through here, as single
+//! messages. In the model `leasehold` they travel over connections instead, see `packets.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +29,8 @@ use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::process::{NodeProcess, node_index};
 
-/// Time until a service manager starts a driver again that has halted. As in docs/OPERATIONS.md.
+/// A driver halts if it can't read the stored leases. This is the time until the simulator starts
+/// it again. It matches `RestartSec` of the systemd units in docs/OPERATIONS.md.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -41,12 +46,17 @@ impl Cluster {
                 }
                 DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
                 DriverOutput::Catalog => {
-                    let is_main = if self.drivers[self.writing_driver].is_active() {
+                    // This driver has new tables, members or settings. Drivers can disagree about
+                    // these, so the simulator copies them from only one driver. That is the one
+                    // which last became active or stored a batch, as long as it considers itself
+                    // active. Otherwise it is any other active driver, or else the first one that
+                    // is up.
+                    let is_followed = if self.drivers[self.writing_driver].is_active() {
                         index == self.writing_driver
                     } else {
                         Some(index) == self.active_or_first_driver()
                     };
-                    if is_main {
+                    if is_followed {
                         self.adopt_catalog(index);
                     }
                 }
@@ -68,15 +78,23 @@ impl Cluster {
         }
         self.drivers[index].spare_outputs = step.outputs;
         if let Some(downtime) = step.crash {
+            // A `crash-driver` fault was waiting for this point in the driver's work. See the test
+            // `standby_replaces_a_driver_that_crashes_at_any_step_of_a_write`.
             self.restart_driver_with_host(index, downtime);
         } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {
+            // The driver has halted because it can't read the stored leases. A real process would
+            // exit, and its service manager would start it again. See the test
+            // `drivers_halt_and_overwrite_nothing_if_all_reads_are_corrupted`.
             self.restart_driver(index, RESTART_DELAY);
             self.drivers[index].has_failed = true;
         }
     }
 
-    /// Sends a message. That of a poll draws its delay from a generator of its own.
-    pub(super) fn send_with(&mut self, is_poll: bool, send: impl FnOnce(&mut Self)) {
+    /// Calls `send`, which sends a driver's request to the store, or the store's reply. `is_poll`
+    /// says that the request is a driver's periodic read of the cluster record or of the outage
+    /// log. The network delay then comes from a separate random generator, so that the number of
+    /// these reads changes no other random choice.
+    pub(super) fn send_with_rng_for(&mut self, is_poll: bool, send: impl FnOnce(&mut Self)) {
         if !is_poll {
             return send(self);
         }
@@ -92,7 +110,7 @@ impl Cluster {
                     request,
                     StoreRequest::ReadRecord | StoreRequest::CheckOutages(_)
                 );
-                self.send_with(is_poll, |cluster| {
+                self.send_with_rng_for(is_poll, |cluster| {
                     cluster.drivers[index].send_request(
                         &mut cluster.ctx,
                         &mut cluster.network,
@@ -102,7 +120,9 @@ impl Cluster {
                 });
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
-            // The node has no connection.
+            // The driver normally sends Prepare as a packet on its connection to the successor. It
+            // only returns the message here if that node has no connection, so the message is
+            // dropped.
             Output::Prepare(..) => {}
             Output::Event(event) => {
                 if matches!(
@@ -114,10 +134,12 @@ impl Cluster {
                 }
                 if let DriverEvent::Active { epoch } = event {
                     self.voters
-                        .on_active(epoch, index, self.drivers[index].generation);
+                        .on_active(epoch, index, self.drivers[index].incarnation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     self.progress_changes += 1;
-                    // The start of a continued run is over.
+                    // A `leasehold run` that continues an earlier one starts without network
+                    // delays, so that a driver takes over before any lease expires. That has
+                    // happened, so the delays of the scenario apply again.
                     self.ctx.scenario.network = self.ctx.first_scenario.network;
                     for driver in self
                         .drivers
@@ -126,6 +148,8 @@ impl Cluster {
                     {
                         driver.set_new_cluster(false);
                     }
+                    // In Ignite, a driver looks for leases to grant or renew as soon as it has
+                    // taken over, so its next tick is due at once.
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
                         self.drivers[index].schedule_tick_after(&mut self.ctx, Duration::ZERO);
                     }
@@ -136,7 +160,9 @@ impl Cluster {
         }
     }
 
-    /// Passes what a driver records of outages to the measured ones.
+    /// Uses the events of a driver to find the causes of the outages that the simulator measures.
+    /// The simulator knows exactly when groups were unserved, but not why, so it takes the cause
+    /// from the outage records of the active driver.
     fn explain_outages(&mut self, index: usize, event: &DriverEvent) {
         let now = self.ctx.now;
         let outages = &mut self.serving.outages;
@@ -153,8 +179,8 @@ impl Cluster {
         }
     }
 
-    /// Offers leases to a node, each in a message of its own, if the node is up and watches the
-    /// store.
+    /// Sends offers to a node that watches the store, each in a separate message. They are dropped
+    /// if no such node is up under this id.
     fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
         let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
         let Some(index) = self.nodes.iter().position(is_receiver) else {
@@ -170,8 +196,10 @@ impl Cluster {
         }
     }
 
-    /// Gives a node an offer when the group has a leader again, or when no election is left to wait
-    /// for.
+    /// Handles an offer that was sent while the group's replicas had no Raft leader. Ignite's
+    /// driver sends an offer only once, so the receiving node keeps the offer until the election is
+    /// over. To simulate that, the offer is queued again until the group has a leader, or until no
+    /// election is running any more.
     pub(super) fn keep_offer_during_election(
         &mut self,
         index: usize,
@@ -194,7 +222,9 @@ impl Cluster {
         }
     }
 
-    /// Gives a node a list of inputs, and carries out its outputs.
+    /// Gives inputs to a node that watches the store, and carries out the node's outputs. If the
+    /// node has connections to the drivers instead, all inputs but `Resign` (the order to give up a
+    /// lease) are ignored, because such a node gets its offers in packets.
     pub(super) fn step_node(&mut self, index: usize, id: NodeId, inputs: Vec<replica::Input>) {
         let mut outputs = Vec::new();
         for input in inputs {
@@ -242,8 +272,11 @@ impl Cluster {
         }
     }
 
-    /// Sends a message from a node to every driver that considers itself active. Reports also go to
-    /// the other voters: the next driver needs them to know when the node of this one has failed.
+    /// Sends a message from a node to every driver that considers itself active.
+    ///
+    /// If the drivers run on nodes, as in Ignite, the nodes' periodic reports also go to the
+    /// standbys. A standby that takes over after the active driver's node has failed needs that
+    /// node's reports to know when it failed.
     pub(super) fn send_to_drivers(&mut self, node: usize, input: Input) {
         for (index, driver) in self.drivers.iter().enumerate() {
             let is_voter = driver.running.is_some() && self.voters.host_of(index).is_some();
@@ -256,15 +289,16 @@ impl Cluster {
         }
     }
 
-    /// Streams an event from the store or the membership service to a process. `revision` is that
-    /// of a watched change.
+    /// Sends an event to a process in the ordered stream that the store has to that process. The
+    /// event is news from the store, or a change of the topology. `revision` is the revision of the
+    /// store that the event reports, if it reports one.
     fn stream(&mut self, to: Process, revision: Option<Revision>, event: Event) {
         let is_store_up = self.store.is_up();
         self.network
             .stream(&mut self.ctx, is_store_up, to, revision, event);
     }
 
-    /// Streams an input to all drivers that are up.
+    /// Sends an input to all drivers that are up, in their ordered streams from the store.
     pub(super) fn stream_to_drivers(&mut self, revision: Option<Revision>, input: &Input) {
         for index in 0..self.drivers.len() {
             let driver = &self.drivers[index];
@@ -275,7 +309,8 @@ impl Cluster {
         }
     }
 
-    /// Streams a batch to a node, if that is up and watches the store.
+    /// Sends a stored batch to a node in its ordered stream, if the node is up and watches the
+    /// store.
     pub(super) fn stream_to_node(&mut self, index: usize, batch: WatchedBatch) {
         let node = &self.nodes[index];
         if let (Some(id), false) = (node.id(), node.uses_push()) {
@@ -285,7 +320,7 @@ impl Cluster {
         }
     }
 
-    /// Sends events that waited for the store or for a link.
+    /// Sends the watch events that were held back while the store was down or a link was blocked.
     pub(super) fn resume_streams(&mut self) {
         if !self.store.is_up() {
             return;
@@ -293,6 +328,9 @@ impl Cluster {
         let nodes = &self.nodes;
         let drivers = &self.drivers;
         let store = &self.store;
+        // If history compaction has deleted revisions that a watcher has not received yet, the
+        // watcher gets the current state instead: a node gets the latest batch, and a driver gets
+        // the epoch. See the test `watchers_behind_a_compaction_reread_the_leases`.
         let reread = |to| match to {
             Process::Store => None,
             Process::Node(index) => Some(Event::Watch {
@@ -329,7 +367,10 @@ impl Cluster {
         }
     }
 
-    /// Checks the membership of all nodes, and sends progress to those that watch the store.
+    /// Does the periodic work of [`Event::SafeTime`], and schedules the next such event. It checks
+    /// which nodes are reachable, and completes the moves of replicas between nodes. If the store
+    /// is idle, each node that watches the store is also told that it has received all batches up
+    /// to now.
     pub(super) fn on_safe_time(&mut self) {
         let interval = self.ctx.scenario.timings.safe_time;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
@@ -348,14 +389,17 @@ impl Cluster {
         }
     }
 
-    /// Sends the requests of clients to the leaseholders. Nodes report their load when a window has
-    /// ended.
+    /// Sends a round of client requests, each to the holder that the latest stored batch names.
+    /// Nodes add up their load in periods of fixed length, called windows. If a window has just
+    /// ended, the nodes first report their load in that window.
     pub(super) fn on_client_requests(&mut self) {
         self.clients.schedule_requests(&mut self.ctx);
         if let Some(window) = self.clients.close_window(self.ctx.now) {
             for index in 0..self.nodes.len() {
                 match self.nodes[index].close_window(window) {
                     Some(statistics) => self.report_load(index, Arc::new(statistics)),
+                    // A node with connections to the drivers reports the load of the ended window
+                    // by itself. It only has to be woken for that.
                     None => self.set_node_timer(index, self.ctx.now),
                 }
             }
@@ -371,14 +415,16 @@ impl Cluster {
         }
     }
 
-    /// Sends the load of a node to the active drivers.
+    /// Passes a node's key statistics to the caller of the cluster, and sends the load in them to
+    /// the active drivers.
     pub(super) fn report_load(&mut self, index: usize, statistics: Arc<KeySnapshot>) {
         let report = statistics.load.clone();
         self.ctx.outputs.push(ClusterOutput::Load(statistics));
         self.send_to_drivers(index, Input::Load(report));
     }
 
-    /// The leader of a group's consensus; `None` during an election.
+    /// The node whose replica is the Raft leader of a group. `None` during an election, and if all
+    /// nodes with a replica are down or about to stop.
     pub(super) fn leader(&mut self, group: GroupId) -> Option<NodeName> {
         let away_since = |name: &str| match node_index(&self.nodes, name) {
             Some(index) => self.nodes[index].away_since(),

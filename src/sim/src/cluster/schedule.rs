@@ -1,5 +1,10 @@
-//! When the operations of a scenario run, and the [`Progress`] from which a later run continues
-//! them.
+//! Decides when the operations of a scenario run. An operation can run at a fixed time, repeat, or
+//! wait for a *trigger*, which is an event of the protocol such as a takeover or a grant.
+//! `operations.rs` carries it out.
+//!
+//! `leasehold run` can be stopped and continued later, so everything that is still to do is kept in
+//! a [`Progress`], which the caller stores. Times in the progress are *positions*: a position is
+//! the time for which the scenario has run, in all runs together.
 
 use std::time::Duration;
 
@@ -19,7 +24,8 @@ use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::operations::Effect;
 
 impl Cluster {
-    /// Schedules what the progress still has to do, and sends its unanswered commands again.
+    /// Schedules the upcoming operations and the scenario's `heal`, at the start of a run. If an
+    /// earlier run has stopped before some commands were answered, these commands are sent again.
     pub(super) fn start_operations(&mut self) {
         for command in self.progress.commands.clone() {
             self.send_operation(command);
@@ -34,7 +40,10 @@ impl Cluster {
         }
     }
 
-    /// Lets the new drivers of a continued run go on where the previous ones have stopped.
+    /// Prepares the restarted drivers when `leasehold run` continues a stopped run, so that the
+    /// stop has no effect on the leases. The first driver takes over without waiting for the
+    /// takeover time. All drivers learn which nodes failed shortly before the stop, so they don't
+    /// move leases back to these nodes too early.
     pub(super) fn continue_drivers(&mut self) {
         let now = self.ctx.now;
         let mut is_first = true;
@@ -52,9 +61,13 @@ impl Cluster {
         }
     }
 
-    /// Whether an operation has never run, because its trigger has not occurred.
+    /// Whether some operation has never run, because the event that it waits for (`on` in the
+    /// scenario) has not occurred.
     pub(crate) fn has_untriggered_operation(&self) -> bool {
         self.progress.waiting.iter().any(|next| {
+            // An operation that repeats is in `waiting` between its runs too. `next.position` is
+            // the earliest time in the scenario for its next run. That time is `at` before the
+            // first run, and at least `at + every` after it.
             let operation = &self.ctx.scenario.operations[next.operation];
             operation
                 .every
@@ -62,7 +75,9 @@ impl Cluster {
         })
     }
 
-    /// Schedules the operations that wait for one of the outputs from this index on.
+    /// An operation can wait for an event such as a takeover (`on` in the scenario). This schedules
+    /// the operations whose event has just occurred. It looks for these events in `ctx.outputs`,
+    /// from the index `first_output` on, because the earlier outputs have been looked at already.
     pub(super) fn trigger_operations(&mut self, first_output: usize) {
         if self.progress.waiting.is_empty() || self.ctx.outputs.len() <= first_output {
             return;
@@ -94,6 +109,9 @@ impl Cluster {
         self.progress_changes += 1;
     }
 
+    /// Runs the operation with this index in the scenario, and schedules its next run if it
+    /// repeats. Both are recorded in `self.progress`, from which a stopped run can be continued.
+    /// After the scenario's `heal`, no operation runs any more.
     pub(super) fn run_scheduled_operation(&mut self, index: usize) {
         self.progress
             .upcoming
@@ -113,6 +131,9 @@ impl Cluster {
                 None => self.schedule_operation(index, position),
             }
         }
+        // Seed the generator of targets only from the scenario's seed and from the operation's time
+        // and index. The operation then picks the same groups and replicas even if the run was
+        // stopped and continued before it.
         if let Some(rng) = &mut self.target_rng {
             let seed = SplitMix64::new(self.ctx.scenario.seed ^ position.micros()).next();
             *rng = ChaCha8Rng::seed_from_u64(seed ^ index as u64);
@@ -145,7 +166,9 @@ impl Cluster {
         }
     }
 
-    /// Runs an operation that is not part of the scenario, and that needs no command to a driver.
+    /// Runs an operation that was requested over HTTP, and lists it in `self.progress` for as long
+    /// as its effect lasts. This is not called for operations that are commands to a driver, such
+    /// as `drain-node`.
     pub(super) fn run_requested_operation(&mut self, operation: &Operation) {
         self.progress_changes += 1;
         let end = match self.run_operation(operation) {
@@ -164,12 +187,14 @@ impl Cluster {
             .push(RequestedOperation { description, end });
     }
 
-    /// Records that a crashed node also stays down in later runs.
+    /// Records in the progress that a node has crashed, so that it stays down if the run is stopped
+    /// and continued.
     fn keep_down(&mut self, node: usize) {
         self.progress.crashed.insert(self.nodes[node].name.clone());
     }
 
-    /// Sends the command of an operation of the scenario.
+    /// Sends the command of a scenario's operation to the driver that the operation names, or else
+    /// to the active one.
     fn send_operation(&mut self, command: SentCommand) {
         let driver = self.select_driver(&self.ctx.scenario.operations[command.operation]);
         self.send_command(driver, command.id, AdminCommand::Change(command.change));
@@ -178,7 +203,8 @@ impl Cluster {
 
 #[doc(hidden)]
 impl Cluster {
-    /// The progress of the scenario at the current time.
+    /// How far the scenario has come at the current time. The caller stores this, so that a later
+    /// run can continue from here.
     pub fn progress(&self) -> Progress {
         let position = self.progress.position_at(self.ctx.now);
         let distrusted = self.nodes.iter().filter_map(|node| {
@@ -200,13 +226,14 @@ impl Cluster {
         }
     }
 
-    /// A number that increases whenever the [`progress`](Self::progress) changes by more than its
-    /// time and its position.
+    /// A counter that grows whenever the [`progress`](Self::progress) changes for another reason
+    /// than the passing of time. The caller uses it to decide when to store the progress again.
     pub const fn progress_changes(&self) -> u64 {
         self.progress_changes
     }
 }
 
+/// Whether an output of the cluster is the event that an operation with this trigger waits for.
 fn is_trigger(trigger: Trigger, output: &ClusterOutput) -> bool {
     match output {
         ClusterOutput::Store(call) => matches!(

@@ -1,4 +1,14 @@
-//! [`ServingState`]: which groups are served by a node, and since when the others are not.
+//! Tracks which partitions are really served in a simulated cluster, and since when the others are
+//! not. No driver can know this exactly, but the simulator can look into every node. The checker,
+//! the metrics and the measured outages all judge availability by [`ServingState`].
+//!
+//! The cluster updates the state after each event that may change what a node serves. An update
+//! compares each node's leases and clock with a copy from the previous update. Where it can, it
+//! looks only at the leases that have changed or expired, because a cluster can have very many.
+//!
+//! The *server* of a partition is the node that serves it. *True time* is the exact time of the
+//! simulator, as opposed to the clock of a node. Most leases of a batch share one expiration, the
+//! *common expiration*, and the others have their *own*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,61 +24,70 @@ use leasehold_metadata::outages::MAX_PLANNED_MOVE;
 
 use crate::cluster::outages::MeasuredOutages;
 
-/// What a client gets from a node that serves its request.
+/// The guard that a simulated node gives for one request, with its deadline converted to the
+/// simulator's true time, so that the guards of different nodes can be compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Guard {
-    /// The fencing token.
+    /// The fencing token, which is the start of the lease.
     pub token: HybridTimestamp,
-    /// Expiration of the lease.
+    /// The expiration that the lease had when the guard was given, in cluster time.
     pub expiration: HybridTimestamp,
-    /// The deadline in true time.
+    /// When the request must be finished, in the simulator's true time rather than on the node's
+    /// clock.
     pub deadline: ClusterTime,
 }
 
-/// The groups that no node serves.
+/// Tracks the partitions that no node serves.
 ///
-/// A node serves a group while its process runs, it has received the accepted lease, and its clock
-/// shows less than the lease's expiration. So a group is unserved from the moment at which its last
-/// server stops, not only after the expiration of the lease.
+/// A node serves a partition while its process runs, it has received the accepted lease, and its
+/// clock has not reached the expiration. So if the holder crashes, the partition is unserved at
+/// once, although its lease is still valid.
 #[derive(Debug, Default)]
 pub struct ServingState {
-    /// What each node could serve at the last update.
+    /// The leases and the clock that each node had at its last update, by the index of the node.
     nodes: Vec<KnownLeases>,
     unserved: GroupMap<Unserved>,
-    /// Groups that had a valid lease when the cluster was started, by the expiration of that
-    /// lease.
-    resumed: BTreeMap<ClusterTime, Vec<GroupId>>,
-    /// Number of times that a lease has expired on the clock of a running holder that expected its
-    /// renewal.
+    /// The partitions that already had a valid lease in the store when the simulation started,
+    /// grouped by the expiration of that lease. If no node has begun to serve such a partition
+    /// when its lease expires, that counts as an outage.
+    leased_at_start: BTreeMap<ClusterTime, Vec<GroupId>>,
+    /// How many leases have lapsed: they expired on the clock of a running holder, although they
+    /// should have been renewed.
     expiries: u64,
-    /// Cluster time at which all groups were served for the first time.
     first_all_served_at: Option<ClusterTime>,
-    /// Cluster time of the last update.
     updated_at: ClusterTime,
-    /// The outages that the unserved groups are in.
+    /// Combines the partitions that became unserved at about the same time into outages.
     pub(crate) outages: MeasuredOutages,
-    /// Groups that have just lost their server, by the time after which that counts as an outage.
+    /// Unserved partitions that don't count as an outage yet, for example because a handover is
+    /// allowed to take a second. The key is the time after which they count as an outage if they
+    /// are still unserved.
     outage_due_after: BTreeMap<ClusterTime, Vec<GroupId>>,
-    /// Until this cluster time, no node's clock passes the expiration of a lease.
+    /// No lease can expire on any node before this true time. Until then, an update can skip the
+    /// nodes that have received no new leases.
     unexpired_until: ClusterTime,
-    /// By how much a message can move the hybrid clock of a node.
+    /// The maximum skew of the scenario. A node's clock can jump forward by this much when the
+    /// node receives a message with a later timestamp.
     max_skew: Duration,
 }
 
-/// A group that no node serves.
+/// Describes since when a partition is unserved, and which node served it before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unserved {
-    /// Since when.
+    /// The true time at which the last node stopped serving the partition. If no node has served
+    /// it yet, the time at which it was created or the simulation started.
     pub since: ClusterTime,
-    /// Whether a node has served the group before.
+    /// Whether a node has served the partition before. The wait for the very first lease is not an
+    /// outage.
     pub was_served: bool,
-    /// The node that has served it last, if one has since the cluster was started.
+    /// The node that served the partition last. `None` if no node has served it since the
+    /// simulation started.
     pub last_server: Option<LastServer>,
 }
 
 impl Unserved {
-    /// The time after which this is an outage. A planned move may take a second. And a renewal that
-    /// arrives at the instant of the expiration is in time.
+    /// The time after which the unserved partition counts as an outage. A planned move of its lease
+    /// is allowed to take a second. Any other interruption is an outage if it lasts for any time at
+    /// all. Only a renewal that arrives at the very instant of the expiration causes none.
     fn outage_after(&self) -> ClusterTime {
         if self.last_server.is_some_and(|server| server.is_planned) {
             self.since + MAX_PLANNED_MOVE
@@ -78,52 +97,61 @@ impl Unserved {
     }
 }
 
-/// A node that has stopped serving a group.
+/// The node that served a partition before it became unserved, and whether it was meant to stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LastServer {
-    /// Index of the node.
+    /// The node's position in the cluster's list of nodes.
     pub node: u16,
-    /// Whether it has served until the expiration of a lease that was not to be renewed.
+    /// Whether the node stopped as planned, as in a handover: it served until the lease expired,
+    /// and the lease was not meant to be renewed.
     pub is_planned: bool,
 }
 
-/// A node begins to serve a group that no node served.
+/// Reports that a node has begun to serve a partition that was unserved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ServingStart {
-    /// The group.
+    /// The partition that is served from now on.
     pub group: GroupId,
-    /// Time without a server.
+    /// For how long no node has served the partition.
     pub unserved_for: Duration,
-    /// Whether a node has served the group before. Otherwise the time begins when the group was
-    /// created.
+    /// Whether a node has served the partition before. If not, `unserved_for` counts from the
+    /// creation of the partition.
     pub was_served: bool,
-    /// As in [`Unserved`].
+    /// The node that served the partition before the interruption. `None` if no node has served it
+    /// since the simulation started.
     pub last_server: Option<LastServer>,
 }
 
-/// The leases from which a node decides now what it serves.
+/// A view of one running node with all that determines what it serves at this moment: its leases,
+/// its id and its clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLeases<'a> {
-    /// Time that the node's hybrid clock shows. In a model whose nodes stop
-    /// serving some time before a lease expires, that time is added.
+    /// The cluster time that the node compares with the expirations of its leases. In the model
+    /// `ignite-3`, nodes stop serving one maximum skew before the expiration, which is simulated
+    /// by adding the maximum skew to this clock.
     pub clock: ClusterTime,
-    /// Id of the node.
+    /// The node only serves the leases in `batch` that name this id as their holder.
     pub id: NodeId,
-    /// Number of updates that the node has applied.
+    /// How many batches the node has applied. If this count has grown by exactly one since the
+    /// node was last looked at, `last_changes` lists all changes since then. Otherwise the old and
+    /// the new batch must be compared.
     pub applied: u64,
-    /// The changes of the last applied update.
+    /// The leases that changed when the node applied its newest batch.
     pub last_changes: &'a LeaseChanges,
-    /// The leases that the node has received. May contain those of other nodes.
+    /// The leases that the node has received. In the model `ignite-3`, they include the leases of
+    /// all other nodes.
     pub batch: &'a LeaseBatch,
 }
 
-/// [`NodeLeases`] at the last update.
+/// A copy of one node's leases and clock from the previous update. Comparing it with the current
+/// [`NodeLeases`] shows which partitions the node has started or stopped serving.
 #[derive(Debug, Default)]
 struct KnownLeases {
-    /// Cluster time of that update.
+    /// The simulator's true time at which this copy was taken. The node's own clock showed `clock`
+    /// then.
     at: ClusterTime,
     clock: ClusterTime,
-    /// `None` if the node could not serve.
+    /// `None` if the node could not serve at all, for example because it was down or paused.
     id: Option<NodeId>,
     applied: u64,
     batch: LeaseBatch,
@@ -136,18 +164,21 @@ impl KnownLeases {
         self.clock.floor_millis()
     }
 
-    /// Whether the node has accepted the lease.
+    /// Whether the lease in `row` is accepted and belongs to this node. It may have expired.
     fn holds(&self, row: &Row) -> bool {
         row.is_accepted() && Some(self.batch.holder_id(row)) == self.id
     }
 
-    /// The node's leases whose expiration matches, each with that expiration.
+    /// Selects those of the node's accepted leases whose expiration satisfies `matches`. Returns
+    /// each lease together with its expiration.
     fn expiring(
         &self,
         matches: impl Fn(ClusterTime) -> bool + Copy,
     ) -> impl Iterator<Item = (&Row, ClusterTime)> {
         let common = self.batch.common_expiration();
         let matches_time = move |time: HybridTimestamp| matches(time.time());
+        // The node's leases have only a few distinct expirations. If none of them matches, which is
+        // the usual case, skip the scan of the whole batch.
         let rows = self
             .expirations()
             .any(matches)
@@ -156,21 +187,24 @@ impl KnownLeases {
         held.map(move |row| (row, row.expiration(common).time()))
     }
 
-    /// The expirations of the node's accepted leases.
+    /// The expirations that occur among the node's accepted leases. There are few, because most
+    /// leases share one.
     fn expirations(&self) -> impl Iterator<Item = ClusterTime> {
         self.expirations
             .in_batch(&self.batch)
             .map(HybridTimestamp::time)
     }
 
-    /// Whether the node has a valid lease of the group.
+    /// Whether the node had an accepted, unexpired lease for the partition at the last update.
     fn serves(&self, group: GroupId) -> bool {
         let common = self.batch.common_expiration();
         let row = self.batch.get(group).filter(|row| self.holds(row));
         row.is_some_and(|row| row.expiration(common).time() > self.physical())
     }
 
-    /// Whether a lease of the node has got an earlier expiration.
+    /// Whether one of the node's leases expires earlier now (in `node`) than at the previous update
+    /// (in `self`). Drivers never shorten a lease, but a restore of the store can bring an older
+    /// expiration back.
     fn is_shortened_in(&self, node: &NodeLeases<'_>) -> bool {
         if self.batch.shares_rows_with(node.batch) {
             return false;
@@ -227,9 +261,16 @@ impl KnownLeases {
         self.applied = node.applied;
     }
 
-    /// Takes the present leases of the node. Appends the groups that it has stopped serving, each
-    /// with the cluster time of that, and those that it may have begun to serve. Returns the number
-    /// of leases that have expired on a running node although `expects_renewal`.
+    /// Compares the node's current leases with the copy of them in `self`, and then updates that
+    /// copy. `node` is `None` if the node can't serve at the moment.
+    ///
+    /// Appends to `stopped` the partitions that the node has stopped serving, each with the
+    /// simulator's time at which it stopped. Appends to `started` the partitions that it has begun
+    /// to serve. If a lease has only changed, for example because it was denied, its partition is
+    /// added to both lists.
+    ///
+    /// Returns how many leases have lapsed, which means that they expired on the running node
+    /// although `expects_renewal` is true for them.
     fn update(
         &mut self,
         (last_update, now): (ClusterTime, ClusterTime),
@@ -246,33 +287,42 @@ impl KnownLeases {
             is_planned,
         };
         let mut expiries = 0;
-        let before = self.physical();
+        let previous_physical = self.physical();
         let physical = node.map_or(ClusterTime::ZERO, |node| node.clock.floor_millis());
-        // After a restore of the store, expirations can go back. That is not among the changes.
-        let is_same = |node: &NodeLeases<'_>| {
+        // Usually it is enough to look at the leases that have changed or expired. That fails if
+        // the node has restarted, or if a restore of the store has moved expirations back, which
+        // the node's list of changes does not show. In these cases, treat the node as if it had
+        // stopped serving all its old leases, and begun to serve all that are valid now.
+        let is_continuation = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
                 && node.batch.common_expiration() >= self.batch.common_expiration()
                 && !self.is_shortened_in(node)
         };
-        let same = node.filter(is_same);
+        let continued = node.filter(is_continuation);
         for (row, expiration) in self.expiring(|expiration| {
-            before < expiration && (same.is_none() || expiration <= physical)
+            previous_physical < expiration && (continued.is_none() || expiration <= physical)
         }) {
-            // A node that has ended has no clock any more, so its last time counts, which may have
-            // changed by the skew.
+            // Find the time on the node's clock, to tell a planned expiration from an interruption.
+            // If the node is down or paused, estimate that time from the last reading. Add the
+            // maximum skew to the estimate, because a message can have moved the clock forward by
+            // that much. An estimate that is too early would make a planned expiration look like an
+            // interruption.
             let time = node.map_or(self.clock + (now - self.at) + max_skew, |node| node.clock);
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
-            expiries += u64::from(same.is_some() && !is_planned);
+            expiries += u64::from(continued.is_some() && !is_planned);
             let at = match node {
-                // It served until its lease expired, at the latest.
+                // The node has just gone down or been paused. It has served the partition until
+                // now, or until the lease expired if that was earlier.
                 None => now.min(self.at + (expiration - self.clock)),
-                // A hybrid clock jumps forward when a message has a later time.
+                // If the node's clock is 10 ms past the expiration, the node stopped serving 10 ms
+                // ago. If the clock has just jumped forward, this gives too early a time, so `at`
+                // is raised below to at least the time of the previous update.
                 Some(_) => now - (time - expiration),
             };
             stopped.push((row.group(), at.max(last_update), server(is_planned)));
         }
-        let Some(node) = same else {
+        let Some(node) = continued else {
             self.set(now, node);
             started.extend(
                 self.expiring(|expiration| expiration > physical)
@@ -281,7 +331,7 @@ impl KnownLeases {
             return expiries;
         };
         let applied = node.applied;
-        if applied == self.applied && physical >= before {
+        if applied == self.applied && physical >= previous_physical {
             self.at = now;
             self.clock = node.clock;
             return expiries;
@@ -294,26 +344,38 @@ impl KnownLeases {
         let HolderChanges { old, new } = changes.of_holder(node.id);
         let is_valid = |lease: &&HeldLease| lease.expiration.time() > physical;
         for lease in old.iter().filter(is_valid) {
-            // With the batch of another driver, the node drops the leases that have expired on its
-            // previous clock. That clock may have been ahead by the skew.
+            // The node has dropped or changed a lease that has not expired on its clock. That can
+            // still be a planned expiration: after a takeover, the node drops the leases that have
+            // expired by the old driver's clock, which can be ahead of the new driver's clock by
+            // the maximum skew. So treat a lease that expires within the maximum skew as expired.
+            // See the scenario `denied-lease-expires-at-takeover`.
             let is_prolongable = self.batch.get(lease.group).is_some_and(Row::is_prolongable);
             let is_planned = lease.expiration.time() <= node.clock + max_skew
                 && !(is_prolongable && expects_renewal(lease.group));
             stopped.push((lease.group, now, server(is_planned)));
         }
         started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
-        // Leases can become valid again: by a late renewal, which is not among the changes, or by a
-        // clock that was set back.
-        let has_expired = |expiration: ClusterTime| expiration <= before.max(physical);
+        // An expired lease can become valid again, if its renewal arrives late or if the node's
+        // clock is set back. The list of changes shows neither, so look for such leases here.
+        // Otherwise their partitions would seem to stay unserved.
+        let has_expired = |expiration: ClusterTime| expiration <= previous_physical.max(physical);
         let old = &self.batch;
         let common = self.batch.common_expiration();
         let is_common_valid_again =
             has_expired(common.time()) && node.batch.common_expiration().time() > physical;
-        let expired: Vec<_> = if physical < before || is_common_valid_again {
+        let expired: Vec<_> = if physical < previous_physical || is_common_valid_again {
+            // The node's clock was set back, or a late renewal has moved the common expiration from
+            // the past into the future. Either can make any expired lease valid again, so look at
+            // all of them. See the test
+            // `a_lease_that_is_renewed_too_late_is_unserved_from_its_expiration`.
             let rows = self.expiring(has_expired);
             rows.map(|(row, _)| row.group()).collect()
         } else if self.expirations().any(has_expired) {
-            let is_same = |a: &Row, b: &Row| {
+            // Some leases have expired, and no renewal of the common expiration has revived them.
+            // But a single lease can get a late renewal of its own. So look at the expired leases
+            // whose individual expiration differs in the new batch. See the test
+            // `a_lease_that_alone_is_renewed_too_late_is_served_again`.
+            let is_not_renewed = |a: &Row, b: &Row| {
                 a.own_expiration() == b.own_expiration() || a.start() != b.start()
             };
             let rows_of = if has_expired(common.time()) {
@@ -321,7 +383,7 @@ impl KnownLeases {
             } else {
                 LeaseBatch::accepted_with_own_expiration
             };
-            let rows = rows_of(old).differences(rows_of(node.batch), is_same);
+            let rows = rows_of(old).differences(rows_of(node.batch), is_not_renewed);
             rows.filter_map(|(row, _)| row)
                 .filter(|row| self.holds(row) && has_expired(row.expiration(common).time()))
                 .map(Row::group)
@@ -343,26 +405,32 @@ impl ServingState {
         }
     }
 
-    /// Whether an [`update`](Self::update) needs all nodes, not only those with new leases.
+    /// Whether a lease may have expired on some node by `now`. If so, the next
+    /// [`update`](Self::update) must look at all nodes, and not only at those that have received
+    /// new leases.
     pub(crate) fn may_have_expired(&self, now: ClusterTime) -> bool {
         now >= self.unexpired_until
     }
 
-    /// Adds groups that were created.
+    /// Begins to track new partitions. They are unserved from `now` until a node first serves them.
     pub(crate) fn add(&mut self, groups: impl IntoIterator<Item = GroupId>, now: ClusterTime) {
         let unserved = Unserved {
             since: now,
             was_served: false,
             last_server: None,
         };
-        // A restored record can bring back a group whose lease is still valid.
+        // Skip the partitions that a node is already serving. That happens if a restore of the
+        // store brings back a dropped partition whose holder still has a valid lease. No update
+        // would see a node *begin* to serve such a partition, so it would count as unserved for
+        // ever.
         let groups = groups
             .into_iter()
             .filter(|group| !self.nodes.iter().any(|node| node.serves(*group)));
         self.unserved.extend(groups.map(|group| (group, unserved)));
     }
 
-    /// Removes groups that were dropped.
+    /// Stops counting these partitions as unserved, for example because they were dropped. They
+    /// also leave any outage that they are in.
     pub(crate) fn remove(&mut self, groups: &[GroupId], now: ClusterTime) {
         for group in groups {
             self.unserved.remove(group);
@@ -370,22 +438,24 @@ impl ServingState {
         }
     }
 
-    /// The groups that no node serves, ascending.
+    /// The partitions that no node served at the last update, in ascending order.
     pub fn unserved(&self) -> impl Iterator<Item = (GroupId, Unserved)> + '_ {
         self.unserved.iter().map(|(group, since)| (*group, *since))
     }
 
-    /// Whether no node serves a group that exists.
+    /// Whether the partition exists, but no node served it at the last update.
     pub(crate) fn is_unserved(&self, group: GroupId) -> bool {
         self.unserved.contains_key(&group)
     }
 
-    /// Since when no node has served a group. `None` if one does.
+    /// Since when no node has served the partition. `None` if a node served it at the last update.
     pub(crate) fn unserved_since(&self, group: GroupId) -> Option<ClusterTime> {
         Some(self.unserved.get(&group)?.since)
     }
 
-    /// When the last lease of a group has expired, if that was between the last update and `now`.
+    /// For a partition that was served at the last update, returns the simulator's time at which
+    /// its lease expired, if that has happened by `now`. The checker needs this to verify an outage
+    /// that a driver records so quickly that no update has seen it yet.
     pub(crate) fn expired_since_update(
         &self,
         group: GroupId,
@@ -402,34 +472,37 @@ impl ServingState {
         ends.max().filter(|end| *end <= now)
     }
 
-    /// Number of times that a running node has stopped serving a group because no renewal had
-    /// arrived.
+    /// How many leases have lapsed: their holder was running, but got no renewal before the
+    /// expiration.
     pub(crate) fn expiries(&self) -> u64 {
         self.expiries
     }
 
-    /// Number of groups that no node serves.
+    /// How many partitions no node served at the last update, including new ones that have never
+    /// been served.
     pub fn unserved_count(&self) -> usize {
         self.unserved.len()
     }
 
-    /// Cluster time at which all groups were served for the first time.
+    /// When all partitions were served for the first time, which ends the start-up of the cluster.
+    /// `None` until then.
     pub fn first_all_served_at(&self) -> Option<ClusterTime> {
         self.first_all_served_at
     }
 
-    /// The outages that are going on or have just ended.
+    /// The outages that are going on, or that ended in about the last minute.
     pub fn outages(&self) -> &MeasuredOutages {
         &self.outages
     }
 
-    /// Number of groups that the node with this index served at the last update.
+    /// How many partitions the node with this index served at the last update.
     pub fn served_by(&self, node: usize) -> u64 {
         self.nodes.get(node).map_or(0, KnownLeases::served_count)
     }
 
-    /// Whether the node with this index had accepted leases at the last update that had expired on
-    /// its clock.
+    /// Whether some partition is unserved, and the node with this index had expired leases at the
+    /// last update. The caller must then update this node even if it has received no new batch: the
+    /// node can correct its clock backwards, which makes the leases valid again.
     pub(crate) fn holds_expired_leases(&self, node: usize) -> bool {
         !self.unserved.is_empty()
             && self.nodes.get(node).is_some_and(|node| {
@@ -438,7 +511,8 @@ impl ServingState {
             })
     }
 
-    /// Adds a group to an outage if it has been unserved for long enough. Returns whether it has.
+    /// Adds an unserved partition to an outage, and returns true. Does nothing and returns false if
+    /// the partition has never been served, or has not been unserved for long enough yet.
     fn add_to_outage(&mut self, group: GroupId, unserved: Unserved, now: ClusterTime) -> bool {
         let is_outage = unserved.was_served && now > unserved.outage_after();
         if is_outage {
@@ -448,8 +522,9 @@ impl ServingState {
         is_outage
     }
 
-    /// Adds the groups to outages that have now been unserved for long enough. Returns whether any
-    /// group was due.
+    /// Adds to an outage each partition that is still unserved after its grace period, such as the
+    /// second that a planned move may take. Returns whether any grace period has ended, in which
+    /// case the outages may have changed.
     pub(crate) fn add_due_groups_to_outages(&mut self, now: ClusterTime) -> bool {
         let mut was_any_due = false;
         while let Some(entry) = self.outage_due_after.first_entry()
@@ -465,7 +540,9 @@ impl ServingState {
         was_any_due
     }
 
-    /// Takes note that no node has served a group since a time before the cluster was started.
+    /// Puts a partition into an outage that began at `since`. This is for a simulation that starts
+    /// from stored leases, and finds that the partition's lease has expired or has no running
+    /// holder.
     pub(crate) fn interrupt(&mut self, group: GroupId, since: ClusterTime) {
         let unserved = Unserved {
             since,
@@ -476,15 +553,21 @@ impl ServingState {
         self.outages.on_unserved(group, since, None);
     }
 
-    /// Takes note that a group has a valid lease from before the cluster was started. If no node
-    /// has served the group when that lease expires, the time since the start is an outage.
+    /// Records that a partition already has a valid lease in the store when the simulation starts.
+    /// If no node begins to serve the partition before `expiration`, it counts as having been in an
+    /// outage since the start of the simulation.
     pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: ClusterTime) {
-        self.resumed.entry(expiration).or_default().push(group);
+        self.leased_at_start
+            .entry(expiration)
+            .or_default()
+            .push(group);
     }
 
-    fn interrupt_unserved_resumed(&mut self, now: ClusterTime) {
+    /// Begins an outage for each partition that had a valid lease when the simulation started, if
+    /// that lease has expired by `now` and no node has served the partition yet.
+    fn interrupt_overdue_groups(&mut self, now: ClusterTime) {
         while let Some(entry) = self
-            .resumed
+            .leased_at_start
             .first_entry()
             .filter(|entry| *entry.key() <= now)
         {
@@ -500,10 +583,12 @@ impl ServingState {
         }
     }
 
-    /// Compares the present leases of some nodes with those of their last update. `nodes` has their
-    /// indexes, and `None` for a node that can't serve. Returns the groups that are served again,
-    /// or for the first time. `exists` is whether a group
-    /// exists. `expects_renewal` is false if the lease of the node with this index ends as planned.
+    /// Finds out what the given nodes have started or stopped serving since their last update.
+    /// Returns the partitions that are served again, or for the first time.
+    ///
+    /// `nodes` yields the index and the current leases of each node, with `None` for a node that
+    /// can't serve. `exists` returns false for a dropped partition. `expects_renewal` takes the
+    /// index of a node and a partition, and returns false if that node's lease is meant to end.
     pub(crate) fn update<'a>(
         &mut self,
         now: ClusterTime,
@@ -511,10 +596,12 @@ impl ServingState {
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
     ) -> Vec<ServingStart> {
-        self.interrupt_unserved_resumed(now);
+        self.interrupt_overdue_groups(now);
         self.add_due_groups_to_outages(now);
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
+        // If all nodes are being updated, forget the old value of `unexpired_until`. The loop below
+        // computes it again from the leases of each node.
         if nodes.len() >= self.nodes.len() {
             self.unexpired_until = ClusterTime::MAX;
         }
@@ -536,7 +623,9 @@ impl ServingState {
                 .filter(|expiration| *expiration > physical);
             if let Some(expiration) = valid.min() {
                 let left = expiration - self.max_skew - known.clock;
-                // A clock that drifts is less than twice as fast as cluster time.
+                // `left` is the time until the node's next lease expires, even if its clock jumps
+                // forward by the maximum skew. The clock can also run fast, but never at double
+                // speed, so no lease expires within half of `left`.
                 self.unexpired_until = self.unexpired_until.min(now + left / 2);
             }
         }
@@ -547,8 +636,11 @@ impl ServingState {
         starts
     }
 
-    /// Applies first all ends, then all starts: a lease may have been replaced since the last
-    /// update.
+    /// Updates the unserved partitions from the lists of those that nodes have stopped and started
+    /// serving. Returns the partitions that are served again, or for the first time.
+    ///
+    /// All stops are applied before all starts. A partition whose lease was replaced since the last
+    /// update is in both lists, and must end up as served.
     fn apply(
         &mut self,
         now: ClusterTime,
@@ -571,7 +663,8 @@ impl ServingState {
             self.add_to_outage(group, unserved, now);
             self.outages.on_served(group, now);
             let unserved_for = now - unserved.since;
-            // A lease that only changed was served all the time.
+            // The node stopped and began serving the partition at the same instant, for example
+            // because only a field of its lease has changed. That is no interruption.
             if unserved.was_served && unserved_for.is_zero() {
                 continue;
             }
@@ -586,7 +679,10 @@ impl ServingState {
             let Some(unserved) = self.unserved.get(&group).copied() else {
                 continue;
             };
-            // With a wrong clock, two nodes can have served the group.
+            // A node has stopped serving the partition, but in two cases that is no interruption.
+            // The partition may have been dropped. Or a second node is serving it, because a wrong
+            // clock has let both serve at once. See the test
+            // `an_outdated_lease_of_one_node_does_not_hide_the_server`.
             if !exists(group) || self.nodes.iter().any(|node| node.serves(group)) {
                 self.remove(&[group], now);
             } else if !self.add_to_outage(group, unserved, now) {
@@ -608,14 +704,17 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Two nodes that receive the leases of 25 groups, all held by the first.
+    /// Two nodes that both see the same batch with the leases of 25 partitions. At first, the first
+    /// node holds all of them, and they expire 5 s after `start`.
     struct Nodes {
         state: ServingState,
         ids: [NodeId; 2],
         batch: LeaseBatch,
-        /// Number of batches so far. It grows by 2, so that the changes are computed.
+        /// The count of applied batches that the nodes report. The tests add 2 for each new batch.
+        /// [`ServingState`] then believes that it has missed a batch and works out the changed
+        /// leases itself, so the tests need not list them.
         applied: u64,
-        /// Start of the test.
+        /// The time from which the tests count their seconds.
         start: ClusterTime,
     }
 
@@ -640,8 +739,9 @@ mod tests {
             }
         }
 
-        /// Updates the state. Returns the number of groups that are served again, and how long the
-        /// longest of them was not served, in seconds.
+        /// Updates the state at `seconds` after the start. Returns how many partitions are served
+        /// again or for the first time, and the longest time for which one of them was unserved, in
+        /// seconds.
         fn update(&mut self, seconds: u32, is_up: [bool; 2]) -> (usize, f64) {
             let now = self.start + seconds * SECOND;
             let changes = LeaseChanges::default();
@@ -662,7 +762,8 @@ mod tests {
             (starts.len(), longest.unwrap_or_default().as_secs_f64())
         }
 
-        /// The number of partitions of the present outage, and its start.
+        /// If an outage is going on at `seconds` after the start, returns how many partitions it
+        /// affects and when it began.
         fn outage(&mut self, seconds: u32) -> Option<(u64, ClusterTime)> {
             let now = self.start + seconds * SECOND;
             self.state.add_due_groups_to_outages(now);
@@ -681,7 +782,8 @@ mod tests {
             self.applied += 2;
         }
 
-        /// Gives all leases to the second node.
+        /// Replaces all leases with new ones for the second node, which begin at `seconds` after
+        /// the start and last for 5 s.
         fn replace(&mut self, seconds: u32) {
             let start = HybridTimestamp::from_time(self.start + seconds * SECOND);
             let replaced = self.batch.owned_leases().map(|lease| Lease {
@@ -713,7 +815,7 @@ mod tests {
     fn a_lease_that_is_renewed_too_late_is_unserved_from_its_expiration() {
         let mut nodes = Nodes::new();
         nodes.update(0, [true; 2]);
-        // The leases expire after 5 s.
+        // This renewal extends the leases from 5 s to 7.5 s, but the nodes only see it at 7 s.
         nodes.prolong();
         assert_eq!(nodes.update(7, [true; 2]), (25, 2.0));
         assert_eq!(nodes.update(8, [true; 2]), (0, 0.0));
@@ -748,7 +850,8 @@ mod tests {
         let mut nodes = Nodes::new();
         nodes.update(0, [true; 2]);
         let mut lease = nodes.batch.owned_leases().next().unwrap();
-        // At first it has the common expiration, then an own one.
+        // In the first round, the lease still shares its expiration with all others. In the second,
+        // it has one of its own.
         for seconds in [6, 11] {
             assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));
             lease.expiration = lease.expiration.plus(5 * SECOND);
@@ -778,7 +881,8 @@ mod tests {
         let outdated = nodes.batch.clone();
         nodes.replace(6);
         nodes.update(6, [true; 2]);
-        // The first node restarts its clock, and has the old leases again.
+        // The first node's clock goes back by 3 s and it has its old leases again, so both nodes
+        // serve the partitions. They must still count as served when the first node goes down.
         let now = nodes.start + 7 * SECOND;
         let changes = LeaseChanges::default();
         let [old, new] =

@@ -1,25 +1,35 @@
-//! [`Voters`]: the nodes that run the store and the drivers, in a model in which these are no
-//! processes of their own.
+//! Keeps track of the nodes that also run the store and a driver, for the model `ignite-3`.
+//!
+//! In Ignite, the store is a Raft group on some of the nodes, its *voters*, and the driver on the
+//! store's leader is the active one. A driver therefore crashes and pauses with its node, and the
+//! store has no leader until another driver takes over. In the model `leasehold`, the drivers are
+//! separate processes, and there are no voters.
 
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::{ProcessNames, Scenario};
 
 use crate::cluster::process::SimulatedDriver;
 
-/// The node of each driver, and the store's leader among them. Nodes and drivers are indexes.
+/// In Ignite, the store is a Raft group on some of the nodes, its *voters*, and each of them also
+/// runs a driver. This records which node each driver runs on, and which of these nodes is the
+/// store's Raft leader. Nodes and drivers are identified by their indexes.
 #[derive(Debug)]
 pub(super) struct Voters {
+    /// The index of each driver's node. Empty if the drivers are separate processes.
     hosts: Vec<usize>,
-    /// The driver that was elected last.
+    /// The driver with the newest epoch. Its node counts as the leader of the store.
     leader: Option<ElectedDriver>,
 }
 
-/// A driver that has become active. Later epochs compare greater.
+/// A driver that has become active. The epoch must stay the first field, so that the derived
+/// ordering makes the driver with the newest epoch the greatest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct ElectedDriver {
     epoch: Revision,
     index: usize,
-    generation: u64,
+    /// How often the driver's process had started or stopped when it became active. If the driver
+    /// has a different count now, the process that became active has stopped.
+    incarnation: u64,
 }
 
 impl Voters {
@@ -44,25 +54,27 @@ impl Voters {
         self.hosts.iter().position(|host| *host == node)
     }
 
-    /// A driver has become active. It may have been replaced already.
-    pub(crate) fn on_active(&mut self, epoch: Revision, driver: usize, generation: u64) {
+    /// Records that a driver has become active with this epoch. A driver's report of its takeover
+    /// can come late, when another driver has already replaced it. So the report is ignored if a
+    /// newer epoch is known.
+    pub(crate) fn on_active(&mut self, epoch: Revision, driver: usize, incarnation: u64) {
         self.leader = self.leader.max(Some(ElectedDriver {
             epoch,
             index: driver,
-            generation,
+            incarnation,
         }));
     }
 
-    /// Whether the node of the leader has stopped or is paused, and no other leader was elected
-    /// since.
+    /// Whether the store has no working leader: the leader's node has stopped or is paused, and no
+    /// other driver has taken over yet. Always false if the drivers are separate processes.
     pub(crate) fn is_leader_away(&self, drivers: &[SimulatedDriver]) -> bool {
         self.leader.is_some_and(
             |ElectedDriver {
-                 index, generation, ..
+                 index, incarnation, ..
              }| {
                 let driver = self.host_of(index).and(drivers.get(index));
                 driver.is_some_and(|driver| {
-                    driver.generation != generation || driver.mailbox.is_paused()
+                    driver.incarnation != incarnation || driver.mailbox.is_paused()
                 })
             },
         )

@@ -1,5 +1,9 @@
-//! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets
-//! more tables.
+//! Predicts the size of an encoded batch on a later day, for the storage forecast.
+//!
+//! A batch grows for two reasons. The cluster can get more tables. And the compact formats store
+//! the *age* of each lease, the time from its start to its expiration, as a varint that needs more
+//! bytes the longer the lease is renewed. `BatchSizes` measures a batch as it is and with added
+//! tables, and extrapolates from these two sizes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,33 +21,47 @@ use leasehold_format::model::time::{DurationExt, MILLISECOND};
 
 use crate::plan::writes::DAY_SECONDS;
 
-/// Number of leases that are added to measure the size of a further table.
+/// At least this many leases are added to a batch to measure how many bytes one more table takes.
 const ADDED_LEASES: usize = 100_000;
 
-/// If the rate of new tables is unknown, they are created at random times within this many days.
+/// To measure how a batch grows, made-up tables are added to it. If the user has not said how many
+/// tables are created per day, their creation times are spread randomly over this many days.
 const DEFAULT_GROWTH_DAYS: f64 = 365.0;
 
-/// Number of bytes that a varint needs for any age of a lease.
+/// The compact formats store the age of each lease (its expiration minus its start, in
+/// milliseconds) as a varint. The forecast assumes that this varint never takes more than this many
+/// bytes.
 const MAX_AGE_BYTES: u32 = 7;
 
-/// Sizes of the records of one format, with their headers, bytes.
+/// The figures from which the size of a snapshot in one format is computed, for any later time and
+/// number of tables. Sizes are in bytes, and include the header of the stored value.
+///
+/// The compact formats store the age of each lease (its expiration minus its start). The ages take
+/// more bytes as time passes, so they are counted separately.
 #[derive(Clone, Debug)]
 pub(super) struct BatchSizes {
-    /// The whole batch, without the ages of its leases.
+    /// The size of the present batch, without the bytes that store the ages of its leases. This
+    /// part does not grow as time passes.
     fixed_bytes: f64,
-    /// The ages of the leases, ascending. Empty unless the format is compact: only that stores
-    /// them.
+    /// The present age of each lease, in ascending order. Empty unless the format is a compact
+    /// one, because the other formats don't store ages.
     ages: Vec<Duration>,
-    /// What a further table adds to a whole batch, without the ages of its leases.
+    /// The bytes that each new table adds to a snapshot, without the bytes for the ages of its
+    /// leases.
     pub table_bytes: f64,
-    /// Number of ages that a further table adds.
+    /// How many stored lease ages each new table adds to a snapshot. A compact format stores one
+    /// for each lease of the table, and the other formats store none.
     ages_per_table: f64,
 }
 
 impl BatchSizes {
-    /// Encodes the leases. `None` if the format can't store them.
+    /// Measures the size of these leases in a format. Returns `None` if the format can't store
+    /// them.
     pub(super) fn of(leases: &LeaseBatch, format: Format) -> Option<Self> {
-        // Encoding a million leases in the naive format would take 177 MB. It can't store zones.
+        // The size in the naive format is computed without encoding the batch, because the encoding
+        // of a million leases would take 177 MB of memory. The exception is a batch with leases of
+        // distribution zones, which the naive format can't store: it goes to the encoder, whose
+        // error makes this function return `None`.
         let payload = match format {
             Format::Naive if leases.first_zone().is_none() => codec::naive_size(leases),
             format => codec::encode(format, leases).ok()?.len(),
@@ -69,7 +87,9 @@ impl BatchSizes {
         Some(sizes)
     }
 
-    /// Also encodes the leases with more tables. Other numbers of tables are extrapolated linearly.
+    /// Measures how many bytes a new table adds, by comparing the present size with the size of
+    /// `grown`. Sizes for other numbers of tables are then extrapolated linearly. Returns `None` if
+    /// the format can't store the grown batch.
     pub(super) fn with_growth(self, grown: &GrownLeases, format: Format) -> Option<Self> {
         let later = Self::of(&grown.leases, format)?;
         let added_ages = later.ages.len().saturating_sub(self.ages.len());
@@ -80,13 +100,15 @@ impl BatchSizes {
         })
     }
 
-    /// The size of a whole batch after some seconds, during which tables were added at a constant
-    /// rate.
+    /// The size of a snapshot `seconds` from now, if `added_tables` new tables were created at a
+    /// constant rate during that time.
     pub(super) fn snapshot_bytes(&self, seconds: f64, added_tables: f64) -> f64 {
         let mean_age_bytes: f64 = (0..MAX_AGE_BYTES)
             .map(|bytes| {
                 let shortest_ms = 128_f64.powi(bytes as i32) - 1.0;
-                // The share of the new leases whose age needs more than this number of bytes.
+                // The leases of the added tables are between 0 and `seconds` old, evenly spread.
+                // This is the fraction of them whose age needs more than `bytes` bytes as a varint.
+                // The sum of these fractions is the mean length of an age.
                 (1.0 - shortest_ms / (seconds * 1e3).max(1.0)).max(0.0)
             })
             .sum();
@@ -94,7 +116,8 @@ impl BatchSizes {
         self.fixed_bytes + self.age_bytes(seconds) + added_tables * table_bytes
     }
 
-    /// The size of the ages of the present leases after some seconds.
+    /// How many bytes a compact format will need, `seconds` from now, to store the age of each
+    /// present lease (its expiration minus its start) as a varint.
     fn age_bytes(&self, seconds: f64) -> f64 {
         let length = |age: Duration| varint_len((age.millis() as f64 + seconds * 1e3) as i64);
         let longer_than = |bytes: u32| {
@@ -107,8 +130,11 @@ impl BatchSizes {
     }
 }
 
-/// Size of a delta that only renews, half a day after the last change of a lease. It contains that
-/// time.
+/// The typical size in bytes of a delta that renews these leases and changes nothing else. Returns
+/// `None` if no such delta can be encoded.
+///
+/// The delta contains the time since a lease last changed, so its size depends a little on that
+/// time. This function assumes half a day.
 pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
     let log = DeltaLog::new(1, leases.clone());
     let mut renewed = log.batch().clone();
@@ -117,15 +143,17 @@ pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
     Some(log.make_delta(renewed, &[]).ok()?.1.len())
 }
 
-/// The leases after copies of the present tables and zones were created.
+/// A batch as it would be after the cluster has grown: the present leases, and the leases of many
+/// new tables that are copies of the present tables and zones.
 pub(super) struct GrownLeases {
     leases: LeaseBatch,
     added_tables: f64,
 }
 
 impl GrownLeases {
-    /// With a rate, the tables are created at regular intervals, and get their leases at the next
-    /// tick.
+    /// Adds copies of the tables in `batch`. With `tables_per_day`, the copies are created at
+    /// regular intervals, and otherwise at random times. The leases of a copy start at the first
+    /// tick after its creation.
     pub(super) fn new(batch: &LeaseBatch, tables_per_day: Option<f64>, tick: Duration) -> Self {
         let all = batch.rows().contiguous();
         let objects: Vec<_> = all
@@ -137,7 +165,8 @@ impl GrownLeases {
             .collect();
         let mut id = used_ids.last().copied().unwrap_or(0);
         let mut grown = all.to_vec();
-        // Each is copied equally often, as they can differ in size.
+        // Copy each table equally often, so that the added tables have the same mean number of
+        // leases as the present ones.
         let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
         let now = batch.common_expiration();
         let mut random = SplitMix64::new(1);
@@ -147,7 +176,9 @@ impl GrownLeases {
                 None => random.below((DEFAULT_GROWTH_DAYS * DAY_SECONDS * 1e3) as u64),
             });
             let start = now.plus(after.next_multiple_of(tick));
-            // After the highest possible id, the ids wrap around.
+            // If a table already has the highest possible id, the new ids wrap around and could
+            // collide with existing ones, which would make the batch invalid. See the test
+            // `added_tables_get_unused_ids_after_the_highest_id`.
             id = id.wrapping_add(1);
             while used_ids.contains(&id) {
                 id = id.wrapping_add(1);

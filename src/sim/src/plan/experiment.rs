@@ -1,5 +1,10 @@
-//! `Experiment`: one fault in a cluster with fixed timers, and its [`Impact`] at each moment
-//! between two renewals.
+//! Simulates one fault, and measures the outage that it causes. [`failures`](super::failures) uses
+//! this for each failure that `plan` reports.
+//!
+//! An `Experiment` is a fault in a cluster whose delays and timers are constant. What remains open
+//! is the *moment* of the fault: how long after a renewal it happens. The experiment searches for
+//! the best and the worst moment in a small cluster, which is quick to simulate, and then measures
+//! the [`Impact`] at these moments in the cluster of full size.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -15,36 +20,49 @@ use crate::check::Budgets;
 use crate::plan::rules::ForecastRules;
 use crate::plan::trial::{EndedOutage, EndedOutages, Trial};
 
-/// A stopped node or store stays down for longer than any simulated failure.
+/// The duration of a fault that is meant to last forever, such as the stop of a node. It is longer
+/// than the time that an experiment simulates.
 const STOP_DOWNTIME: Duration = Duration::from_secs(86_400);
 
-/// Each round of the search for the worst moment divides its time into this many steps.
+/// An outage depends on how long after a renewal its fault happens. The search for the worst such
+/// moment works in rounds, and each round divides the remaining range of moments into this many
+/// steps.
 const STEPS_PER_ROUND: u32 = 16;
 
-/// A run is repeated with other seeds until this many leases have moved. One of them then needs a
-/// redirected offer.
+/// In a model where the replicas of a partition elect a random leader, an outage is longest if the
+/// driver first offers the lease to a node that is not the leader, and is redirected. To make it
+/// likely that this happens at least once, a fault is simulated with further seeds until about this
+/// many leases have moved in total.
 const MIN_MOVED_LEASES: usize = 12;
 
-/// The parts of one partition's time without a server, in their order. They add up to that time.
+/// The consecutive phases of one partition's outage. Their lengths add up to the length of the
+/// outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct OutageTerms {
-    /// Until the node has left the topology, its pause has ended, or a driver is active again.
-    /// Without another replica, until the node is replaced.
+    /// The first phase, which ends when a driver can react to the failure: when it considers the
+    /// failed node down, when the node's pause has ended, or, after the crash of a driver, when a
+    /// driver is active again. If the partition has no other replica that can serve it, this phase
+    /// lasts until the failed node is replaced.
     #[serde(with = "as_micros")]
     pub detection: Duration,
-    /// Until the lease has expired.
+    /// The second phase, in which the driver waits for the expiration of the failed holder's
+    /// lease.
     #[serde(with = "as_micros")]
     pub rest_of_lease: Duration,
-    /// Until it has expired on every clock. Includes the time by which a running holder stops too
-    /// early.
+    /// The third phase, in which the driver waits for the maximum skew after the expiration, so
+    /// that the old lease has expired on every clock. If a running holder stops serving before the
+    /// expiration, the time from then until the expiration is also counted in this phase.
     #[serde(with = "as_micros")]
     pub skew: Duration,
-    /// Until a node serves the partition: ticks, offers and writes.
+    /// The last phase, in which the driver waits for its next tick, offers a new lease, and stores
+    /// it as accepted. It ends when a node serves the partition again.
     #[serde(with = "as_micros")]
     pub negotiation: Duration,
 }
 
-/// The result of a failure at one moment. Times do not include `lost` partitions.
+/// The outage that a failure causes if it happens at one particular moment between two renewals.
+/// The length of the outage is measured only for partitions that are served again, not for `lost`
+/// ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Impact {
     /// Time from the last renewal until the failure.
@@ -52,34 +70,41 @@ pub struct Impact {
     pub after_renewal: Duration,
     /// Number of partitions that were not served for some time.
     pub affected: usize,
-    /// Number of those that were not served again.
+    /// The number of affected partitions that were still not served at the end of the simulation.
     pub lost: usize,
-    /// The longest time without a server of one partition.
+    /// The longest time for which a single partition was not served.
     #[serde(rename = "unserved_us", with = "as_micros")]
     pub unserved: Duration,
-    /// The parts of that time.
+    /// How the time `unserved` divides into phases, such as detecting the failure and waiting for
+    /// the old lease to expire.
     #[serde(rename = "terms_us")]
     pub terms: OutageTerms,
-    /// Time from the failure until all partitions were served again. `None` if some are lost.
+    /// Time from the failure until all partitions were served again. `None` if some were still not
+    /// served at the end of the simulation.
     #[serde(rename = "all_back_us", with = "as_micros")]
     pub all_back: Option<Duration>,
     /// Time from the failure until all partitions of the [largest table or
-    /// zone](Trial::largest_object) were served again.
+    /// zone](Trial::largest_object) were served again. `None` if some of them were still not
+    /// served at the end of the simulation.
     #[serde(rename = "largest_back_us", with = "as_micros")]
     pub largest_back: Option<Duration>,
 }
 
-/// The impact of one run, by whether the partitions can fail over.
+/// The result of one run, separately for the partitions that can fail over to another replica and
+/// for those that can't.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Impacts {
-    /// On those that can. If none of these is affected, on the others.
+    /// The outage of the partitions that can fail over to another replica. If the fault interrupts
+    /// no such partition, this field has the outage of the partitions that can't fail over
+    /// instead.
     pub main: Impact,
-    /// On the others, if both kinds are affected.
+    /// The impact on the partitions that can't fail over. `None` unless the fault affects
+    /// partitions of both kinds.
     pub without_failover: Option<Impact>,
 }
 
-/// The cost of a fault at one moment. Samples are compared field by field, and the greater one is
-/// worse.
+/// The result of simulating the fault at one moment between two renewals. Samples are ordered by
+/// `unserved` first, so the greatest sample is the one with the longest outage.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct MomentSample {
     unserved: Duration,
@@ -88,8 +113,12 @@ struct MomentSample {
     moment: Duration,
 }
 
-/// The partitions whose outages count, if the fault hits the node of the active driver. Its
-/// election delays all.
+/// Selects the partitions whose outages an experiment reports: all of them, those whose holder is
+/// the node on which the active driver runs, or those with any other holder.
+///
+/// The distinction matters for Ignite, where the active driver runs on a node, its *host*. If the
+/// host fails, its own partitions lose their holder, whereas the other partitions only get their
+/// renewal late, after the next driver has been elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Counted {
     All,
@@ -97,41 +126,48 @@ pub(super) enum Counted {
     OfOtherNodes,
 }
 
+/// One fault in a cluster, which can be simulated at any moment between two renewals.
 #[derive(Clone, Debug)]
 pub(super) struct Experiment {
     pub trial: Trial,
     pub action: Action,
-    /// The nodes that fail; none for the fault of a driver.
+    /// The nodes that fail. Empty if the fault is the crash of a driver.
     pub nodes: Vec<NodeName>,
-    /// `None` if the fault does not end.
+    /// How long the fault lasts. `None` if it does not end.
     pub duration: Option<Duration>,
-    /// The node that the active driver runs on. `None` if the fault does not hit one.
+    /// The node on which the active driver runs, if the fault is meant to hit a driver and its
+    /// node together. Otherwise `None`, and the drivers are processes of their own.
     pub driver_host: Option<NodeName>,
     pub counted: Counted,
     pub store_majority: StoreMajority,
 }
 
 impl Experiment {
-    /// Lets the nodes stop serving at once, and leave the topology for good after this time.
+    /// Turns the fault into a permanent crash of the nodes, which the cluster detects after `time`.
     pub(crate) fn leave_after(&mut self, time: Duration) {
         self.action = Action::CrashNode;
         self.duration = None;
         self.trial.scenario.failures.detection = time;
     }
 
-    /// Lets paused nodes stay in the topology, and answer again after this time.
+    /// Makes the pause of the nodes last for `time`, and makes the detection time longer than that,
+    /// so that the nodes are never considered down.
     pub(crate) fn resume_after(&mut self, time: Duration) {
         self.duration = Some(time);
         let scenario = &mut self.trial.scenario;
         scenario.failures.detection = time + 2 * scenario.timings.safe_time;
     }
 
-    /// This experiment in a [reduced](Trial::reduced) cluster.
+    /// Returns the same fault in a [small cluster](Trial::reduced) with the same timings, which is
+    /// quick to simulate.
     fn reduced(&self) -> Self {
         let mut trial = self.trial.reduced();
-        // A replacement does not depend on the moment, and takes long to simulate.
+        // Turn off the replacement of dead nodes. The small cluster only serves to compare moments
+        // of the fault, and the wait for a replacement is the same at every moment, and slow to
+        // simulate.
         trial.scenario.failures.replace_after = None;
-        // The busiest node stands for all failed nodes, and for the host of the driver.
+        // The nodes named in `self.nodes` and `self.driver_host` may not exist in the small
+        // cluster. So use the small cluster's node with the most leases for both.
         let busiest = trial.busiest_node().pop();
         let nodes = if self.nodes.is_empty() {
             Vec::new()
@@ -151,10 +187,14 @@ impl Experiment {
         }
     }
 
-    /// The best and the worst time after a renewal, to the millisecond.
+    /// Finds the best and the worst moment for the fault: the times after a renewal at which it
+    /// causes the shortest and the longest outage. Both are exact to a millisecond.
     ///
-    /// The outage is a sawtooth function of this time: it jumps up where the failure begins to
-    /// affect another renewal. So both moments are next to the worst one of a coarse grid.
+    /// Plotted against the moment, the length of the outage is a sawtooth. It jumps once, for
+    /// example at the moment from which a crashed node's leases get one more renewal before the
+    /// driver notices the crash. The best and the worst moment lie on the two sides of that jump.
+    /// So the search samples a coarse grid of moments, and then repeatedly refines the grid around
+    /// the worst sample.
     pub(crate) fn find_moments(&self) -> Result<(Duration, Duration), SimulationError> {
         let reduced = self.reduced();
         let interval = self.trial.renewal_interval();
@@ -169,7 +209,8 @@ impl Experiment {
         let first = sample_at(Duration::ZERO)?;
         let mut best = first;
         let mut worst = first;
-        // Each round includes moments of the round before it.
+        // The finer grid of a round contains some moments of the previous round. This set avoids
+        // simulating them again.
         let mut sampled = BTreeSet::from([first.moment]);
         let mut from = Duration::ZERO;
         let mut step = (interval / STEPS_PER_ROUND).floor_micros();
@@ -191,9 +232,11 @@ impl Experiment {
         }
     }
 
-    /// The impact on the whole cluster at a time after a renewal.
+    /// Simulates the fault in the cluster of full size, at the time `moment` after a renewal.
     pub(crate) fn impacts(&self, moment: Duration) -> Result<Impacts, SimulationError> {
-        // If the failure of a driver costs a reduced cluster no lease, it costs none at all.
+        // `nodes` is empty if the fault is the crash of a driver. If that crash interrupts no
+        // partition in a small cluster, it interrupts none in the cluster of full size either, so
+        // the slow simulation of the latter can be skipped.
         if self.nodes.is_empty() {
             let impacts = self.reduced().run(moment)?;
             if impacts.main.affected == 0 {
@@ -229,16 +272,21 @@ impl Experiment {
         if faults.is_empty() {
             faults.push(fault(self.action, None));
         }
+        // Ignite's store runs on the nodes, and stops if too many of them fail. The simulated store
+        // is a separate process, so it must be stalled explicitly, or the forecast would show a
+        // failover that can't happen. See the test `store_of_ignite_stops_with_half_of_its_nodes`.
         if self.store_majority == StoreMajority::Lost {
             faults.push(fault(Action::StallStore, None));
         }
         faults
     }
 
-    /// The part of `replace-after` that need not be simulated.
+    /// How much of the setting `replace-after`, the wait until a dead node is replaced, can be left
+    /// out of the simulation.
     ///
     /// Once the cluster has recovered from the fault, it only renews leases until the failed nodes
-    /// are replaced. Leaving out whole renewals changes nothing but the length of that wait.
+    /// are replaced. So leaving out a whole number of renewal intervals changes nothing but the
+    /// length of that wait.
     fn skippable_wait(&self) -> Duration {
         let scenario = &self.trial.scenario;
         let recovery = Budgets::of(scenario).recovery + self.duration.unwrap_or_default();
@@ -248,9 +296,12 @@ impl Experiment {
         idle - remainder(idle, scenario.timings.renewal_interval())
     }
 
-    /// Simulates the fault at the time `at` after the start. Returns the outages that have ended,
-    /// and the groups that are not served again. Failed nodes are replaced `skipped` early, and
-    /// that time is added to the outages which end then.
+    /// Simulates the fault at the time `at` after the start of the run. Returns the outages that
+    /// have ended, and the partitions that are not served again.
+    ///
+    /// The driver replaces a dead node only after the long time `replace-after`. To speed up the
+    /// simulation, that setting is shortened by `skipped`, and `skipped` is afterwards added to
+    /// each outage that lasted until the replacement.
     fn simulate(
         &self,
         at: Duration,
@@ -268,12 +319,19 @@ impl Experiment {
             at + self.duration.unwrap_or_default() + recovery,
             &mut outages,
         )?;
+        // If all replicas of a partition were on the failed nodes, it is served again only after
+        // the driver has replaced these nodes. Simulate until then, or the forecast would say that
+        // the partition never comes back. See the test
+        // `skipping_the_wait_for_a_replacement_changes_no_outage`.
         if let Some(after) = trial.scenario.failures.replace_after
             && simulation.cluster().groups_without_candidate() > 0
         {
             simulation.run_for(after, &mut outages)?;
         }
-        // The driver grants very many leases in several batches.
+        // If very many leases must move, the driver grants them in several batches, and some
+        // partitions are still waiting at this point. So keep running for as long as further
+        // partitions come back. The test `partitions_without_a_replica_never_come_back` reaches
+        // this.
         let mut recovered = None;
         while simulation.cluster().unserved_count() > 0 && recovered != Some(outages.groups.len()) {
             recovered = Some(outages.groups.len());
@@ -294,7 +352,10 @@ impl Experiment {
         let at = self.trial.steady_from() + after_renewal;
         let (mut outages, mut lost) = self.simulate(at, self.skippable_wait())?;
         let is_stranded = |group: &GroupId| !trial.can_fail_over(*group, &self.nodes);
-        // The simulation has no consensus, and serves a group without a majority.
+        // In Ignite, a partition is not served while a majority of its replicas is down. The
+        // simulator does not model the voting among replicas, and lets a remaining replica serve.
+        // So correct its result here: such a partition has an outage for at least as long as the
+        // fault lasts.
         if ForecastRules::of(trial.scenario.model).needs_group_majority {
             for group in trial.state.catalog.groups().filter(is_stranded) {
                 match self.duration {
@@ -319,12 +380,12 @@ impl Experiment {
             }
         }
         outages.groups.retain(|group, _| !lost.contains(group));
-        let is_apart =
+        let is_reported_apart =
             |group: &GroupId| self.store_majority != StoreMajority::Lost && is_stranded(group);
         let main = self.measure(at, &outages, &lost, &|group| {
-            !is_apart(group) && self.is_counted(*group)
+            !is_reported_apart(group) && self.is_counted(*group)
         });
-        let apart = self.measure(at, &outages, &lost, &is_apart);
+        let apart = self.measure(at, &outages, &lost, &is_reported_apart);
         Ok(match (main.affected, apart.affected) {
             (0, _) => Impacts {
                 main: apart,
@@ -346,7 +407,8 @@ impl Experiment {
         }
     }
 
-    /// The impact on the selected groups of a fault at the time `at` after the start.
+    /// Summarises the outages of the partitions that `is_selected` accepts. `at` is the time of the
+    /// fault since the start of the run, and `lost` has the partitions that were not served again.
     fn measure(
         &self,
         at: Duration,
@@ -384,11 +446,14 @@ impl Experiment {
         }
     }
 
-    /// Time from the crash or pause of a group's holder until the driver can give the group a
-    /// server.
+    /// The time from the crash or pause of a partition's holder until the driver can do something
+    /// about it: the holder is considered down, or its pause has ended. If the partition can't fail
+    /// over, this includes the wait until the holder is replaced.
     fn detection(&self, group: GroupId) -> Duration {
         let scenario = &self.trial.scenario;
-        // A driver allows a heartbeat to be late by its interval.
+        // Nodes that don't watch the store send heartbeats to the driver. Because a heartbeat can
+        // be late, the driver considers such a node down only after the detection time plus one
+        // heartbeat interval.
         let late = u32::from(!scenario.world_rules().nodes_watch_store)
             * scenario.cluster_settings().connection_heartbeat();
         let replaced = scenario
@@ -399,7 +464,9 @@ impl Experiment {
         detection.min(self.duration.unwrap_or(Duration::MAX))
     }
 
-    /// Splits the longest outage of a group.
+    /// Splits the longest outage of a partition into the consecutive phases of [`OutageTerms`],
+    /// such as detecting the fault and waiting for the old lease to expire. `at` is the time of the
+    /// fault since the start of the run.
     fn split_outage(
         &self,
         at: Duration,
@@ -420,7 +487,8 @@ impl Experiment {
             counted_until += term;
             term
         };
-        // A lease that was prolonged too late has no expiration to wait for.
+        // If the outage ended with a late renewal of the same lease, no lease was replaced. Then
+        // `expiration` is `None`, and the phases `rest_of_lease` and `skew` are zero.
         let replaced = outages
             .expirations
             .iter()
@@ -428,7 +496,9 @@ impl Experiment {
         let expiration = replaced.map(|(_, expiration)| *expiration);
         let skew = self.trial.scenario.timings.max_skew;
         let is_holder_down = from <= at;
-        // A handover does not wait for the skew.
+        // In a handover, the driver does not wait for the maximum skew after the expiration, so the
+        // outage can end before that time. In that case `skew_over` is `None`, and the phase `skew`
+        // is zero.
         let skew_over = expiration
             .map(|time| time + skew)
             .filter(|time| *time <= end);
@@ -441,7 +511,7 @@ impl Experiment {
     }
 }
 
-/// The part of `time` that is left after all whole periods.
+/// Computes `time % period`, in whole microseconds.
 fn remainder(time: Duration, period: Duration) -> Duration {
     Duration::from_micros(time.micros() % period.micros())
 }
@@ -452,7 +522,8 @@ mod tests {
 
     use super::*;
 
-    /// The crash of a node that has the only replica of its partitions.
+    /// Creates an experiment in which a node crashes that has the only replica of its partitions,
+    /// so that they are not served until the node is replaced.
     fn crash(replace_after: Duration) -> Experiment {
         let mut scenario = Scenario::default();
         scenario.cluster.tables = 2;

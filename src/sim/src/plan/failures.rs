@@ -1,5 +1,11 @@
-//! [`Failure`]: a crash, a pause or a planned stop, and for how long partitions are not served
-//! after it.
+//! Forecasts for how long partitions are not served after a crash, a pause or a planned stop.
+//!
+//! The length of an outage depends on when the [`Failure`] happens between two renewals. In the
+//! model `ignite-3`, it also depends on random timers for detection and elections. So each failure
+//! becomes two experiments (see [`experiment`](super::experiment)), one with the shortest timers
+//! and one with the longest, and the result is a range.
+//!
+//! A partition can *fail over* if the replicas that are still up are enough to serve it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,24 +20,26 @@ use crate::plan::experiment::{Counted, Experiment, Impact, Impacts};
 use crate::plan::rules::ForecastRules;
 use crate::plan::trial::Trial;
 
-/// Time until a crashed driver runs again.
+/// In the forecast of a driver's crash, the driver is started again after this time.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
 
-/// What crashes, pauses or stops.
+/// A failure for which `plan` forecasts the outage.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(tag = "failure", rename_all = "kebab-case")]
 #[allow(missing_docs)] // The variants describe their fields.
 pub enum Failure {
     /// These nodes crash at once. They stay down.
     Nodes { nodes: Vec<NodeName> },
-    /// The active driver, while another one is on standby. If it runs on a node, only the
-    /// partitions of other nodes count.
+    /// The active driver crashes, and a standby takes over. If the driver runs on a node, as in
+    /// Ignite, that node crashes too, but the forecast covers only the partitions that other nodes
+    /// hold.
     DriverWithStandby,
-    /// The only driver, with its node if it runs on one. It runs again after [`DRIVER_DOWNTIME`].
+    /// The driver crashes, has no standby, and is started again after [`DRIVER_DOWNTIME`]. If the
+    /// driver runs on a node, as in Ignite, that node is down for the same time.
     OnlyDriver,
     /// These nodes are stopped in an orderly way. They stay down.
     PlannedStop { nodes: Vec<NodeName> },
-    /// These nodes do not run for this time.
+    /// The processes of these nodes stand still for the time `pause`, and then continue.
     Pause {
         nodes: Vec<NodeName>,
         #[serde(rename = "pause_ms", with = "as_millis")]
@@ -39,41 +47,50 @@ pub enum Failure {
     },
 }
 
-/// The shortest and the longest outage of some partitions.
+/// The best and the worst case of the outage that a failure causes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct OutageRange {
-    /// At the best moment, with the shortest timers.
+    /// The outage if the failure happens at the best moment between two renewals, and detection
+    /// and elections are as fast as they can be.
     pub best: Impact,
-    /// At the worst moment, with the longest timers.
+    /// The outage if the failure happens at the worst moment between two renewals, and detection
+    /// and elections take their longest times.
     pub worst: Impact,
 }
 
-/// The range of results of a failure.
+/// The forecast for one failure: how long its outage lasts, and which partitions can't fail over to
+/// another replica.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct FailureCost {
-    /// The failure.
+    /// The failure that was simulated. In JSON, its fields appear directly in this object.
     #[serde(flatten)]
     pub failure: Failure,
-    /// The outage of the partitions that can fail over. If none of these is affected, that of the
-    /// others.
+    /// The outage of the partitions that can fail over to another replica. If the failure
+    /// interrupts no such partition, this field has the outage of the partitions that can't fail
+    /// over instead.
     #[serde(flatten)]
     pub outage: OutageRange,
-    /// The outage of those that can't fail over, if both kinds are affected.
+    /// The outage of the partitions that can't fail over. `None` unless the failure affects both
+    /// partitions that can fail over and partitions that can't.
     pub without_failover: Option<OutageRange>,
     /// The names of the tables and zones with partitions that can't fail over.
     pub objects_without_failover: Vec<String>,
-    /// Number of partitions that keep a voter, but no majority. It depends on the model whether
-    /// they can fail over.
+    /// The number of partitions that have lost the majority of their voting replicas, but not all
+    /// of them. (Only a voting replica can get a lease.) These partitions can fail over in the
+    /// model `leasehold`, but not in `ignite-3`.
     pub without_majority: usize,
-    /// Number of partitions whose voters are all down.
+    /// The number of partitions for which no running node can take the lease, because all their
+    /// voting replicas are on the failed nodes.
     pub without_replica: usize,
-    /// Whether the store can still write. The simulation stops it only if the majority is
-    /// certainly lost.
+    /// Whether the store can still write after the failure. In Ignite, the store runs on some of
+    /// the nodes, and needs a majority of those. If it is unknown whether the failed nodes are
+    /// among them, the outages are simulated with a working store.
     pub store_majority: StoreMajority,
 }
 
 impl Failure {
-    /// Simulates the failure in the whole cluster, at its best and at its worst.
+    /// Searches for the best and the worst moment of the failure, and simulates it at both moments
+    /// in the cluster of `trial`.
     ///
     /// # Errors
     /// If a simulation fails.
@@ -118,13 +135,17 @@ impl Failure {
         })
     }
 
-    /// Only the worst outages of [`cost`](Self::cost).
+    /// Simulates the failure only at its worst moment, and with the longest times for detection and
+    /// elections. This is faster than [`cost`](Self::cost), and is enough for `plan --sweep`, which
+    /// does not print the best case.
     pub(super) fn worst_impacts(&self, trial: &Trial) -> Result<Impacts, SimulationError> {
         let [_, slow] = self.experiments(trial);
         slow.impacts(slow.find_moments()?.1)
     }
 
-    /// The experiments with the shortest and with the longest timers of the model.
+    /// Returns two experiments for this failure: the first with the shortest times for detection
+    /// and elections that the model has, and the second with the longest. They are equal if the
+    /// model has no random timers.
     fn experiments(&self, trial: &Trial) -> [Experiment; 2] {
         let mut both = trial
             .with_extreme_elections()
@@ -152,7 +173,10 @@ impl Failure {
             _ => (drivers, Counted::All),
         };
         trial.scenario.cluster.drivers = drivers;
-        // The busiest node may hold all leases.
+        // If drivers run on nodes, the crash of the driver also takes its node down, and the
+        // forecast is about the partitions of the other nodes. So avoid putting the driver on the
+        // node with the most leases: if that node holds all of them, no partition would be left to
+        // measure.
         let hosts = scenario.driver_hosts();
         let driver_host = if nodes.is_empty() && !hosts.is_empty() {
             let busiest = trial.busiest_node();
@@ -171,7 +195,9 @@ impl Failure {
         }
     }
 
-    /// Sets the shortest and the longest time until the nodes have left Ignite's topology.
+    /// Gives `fast` the shortest and `slow` the longest time that Ignite needs to remove the failed
+    /// nodes from its topology, the list of live nodes. For a pause, it also decides whether the
+    /// nodes are removed at all, or resume first.
     fn vary_detection(&self, trial: &Trial, [fast, slow]: &mut [Experiment; 2]) {
         let scenario = &trial.scenario;
         let timers = trial.state.catalog.record().ignite.timers;
@@ -186,7 +212,10 @@ impl Failure {
             fast.leave_after(shortest);
             return slow.leave_after(longest);
         };
-        // A node that has left does not join again. Without a majority of the voters, none leaves.
+        // If a pause outlasts the detection time, Ignite removes the node from its topology, and
+        // the node does not join again. Such a pause is therefore simulated as a crash. The
+        // exception is a pause that takes down the majority of the store's nodes, because Ignite
+        // can't remove any node then.
         let can_leave = slow.store_majority != StoreMajority::Lost;
         if can_leave && *pause >= longest {
             fast.leave_after(shortest);
@@ -197,7 +226,8 @@ impl Failure {
             return slow.leave_after(longest.min(*pause));
         }
         slow.resume_after(*pause + timers.resume());
-        // At worst the node has the driver, and its leases expire during the election.
+        // In the worst case, the active driver runs on the paused node, so the node's leases expire
+        // while a new driver is being elected.
         if slow.store_majority == StoreMajority::Kept && scenario.cluster.drivers > 1 {
             slow.driver_host = nodes.first().cloned();
             slow.counted = Counted::OfDriverHost;

@@ -1,7 +1,12 @@
-//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin) of a cluster without
-//! failures, the times that it results from, and the [`Verdict`] on it.
+//! Forecasts whether a cluster without failures renews its leases in time.
 //!
-//! A time-out is not among them, because a late reply still counts.
+//! The [margin](leasehold_scenario::Scenario::margin) is the time that a stored renewal has left to
+//! reach the holder. [`Margin`] computes it for the slowest renewal: it starts with the lease
+//! interval, and subtracts each delay, called a [`Term`]. The [`Verdict`] combines this figure with
+//! the result of a simulated hour.
+//!
+//! The time-out for store requests is not a term, because the driver also uses a reply that arrives
+//! after the time-out.
 
 use std::time::Duration;
 
@@ -14,19 +19,20 @@ use crate::plan::tolerances::lapses_without_fault;
 use crate::plan::trial::{HOUR, Trial};
 use crate::plan::writes::WriteRates;
 
-/// A time that is subtracted from the lease interval.
+/// One of the times that are subtracted from the lease interval to get the margin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Term {
-    /// Until the lease is due.
+    /// The time from one renewal until the next one is due, which is half of the lease interval.
     RenewalPoint,
-    /// Until the driver's next tick.
+    /// The time from when a renewal is due until the driver notices that at its next tick.
     Tick,
-    /// From the driver to the store.
+    /// The longest network delay of the write on its way from the driver to the store.
     Network,
-    /// The store's slowest write.
+    /// The latency of the store's slowest write.
     Store,
-    /// The holder's clock may be ahead.
+    /// How long before the expiration a holder might already stop serving, because its clock is
+    /// ahead or because it allows for the difference between clocks.
     ClockSkew,
 }
 
@@ -34,14 +40,16 @@ pub enum Term {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Leases lapse in a simulated hour.
+    /// At least one lease has lapsed in a simulated hour without faults.
     Lapses,
-    /// No lease lapses in that hour, but the slowest writes and messages leave no time to spare.
+    /// No lease has lapsed in a simulated hour, but one would if a renewal had both the slowest
+    /// write to the store and the longest network delays.
     MayLapse,
-    /// Leases are renewed in time, but could lapse if a write began a tick late and took twice as
-    /// long.
+    /// Leases are renewed in time, but with little reserve. They could lapse if a renewal began one
+    /// tick late and its write took twice as long as the slowest expected write.
     Tight,
-    /// Leases are renewed in time even by such a write.
+    /// Leases are renewed in time, even if a renewal begins one tick late and its write takes twice
+    /// as long as the slowest expected write.
     Safe,
 }
 
@@ -52,34 +60,40 @@ impl Verdict {
     }
 }
 
-/// The margin of a cluster without failures.
+/// The margin of the slowest renewal in a cluster without failures, and the figures that `plan`
+/// prints with it.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Margin {
-    /// Whether the margin is enough.
+    /// Whether leases are renewed in time, judged from `left`, `delivery`, `has_lapsed` and
+    /// `lapses_at_p99`.
     pub verdict: Verdict,
-    /// What is subtracted from the lease interval.
+    /// The times that are subtracted from the lease interval to get the margin.
     #[serde(rename = "terms_us", serialize_with = "as_map")]
     pub terms: [(Term, Duration); 5],
-    /// The rest, which is the margin. Leases can lapse if it is below `delivery`.
+    /// The margin: the lease interval minus all `terms`. Leases can lapse if it is less than
+    /// `delivery`.
     #[serde(rename = "left_us", with = "as_micros")]
     pub left: SignedDuration,
-    /// The largest term after the renewal point, which is always half of the interval.
+    /// The longest of the times in `terms`, leaving out [`Term::RenewalPoint`], which is always
+    /// half of the lease interval.
     pub largest_term: Term,
-    /// Longest time from the store to a holder. The margin must cover it.
+    /// The longest time that a stored renewal needs to reach a holder. The margin must be at least
+    /// this long.
     #[serde(rename = "delivery_us", with = "as_micros")]
     pub delivery: Duration,
-    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin
-    /// minus `delivery`.
+    /// For how long the driver or the store can stall at any moment without a lease lapsing. It is
+    /// the margin minus `delivery`, or zero if that is negative.
     #[serde(rename = "max_stall_us", with = "as_micros")]
     pub max_stall: Duration,
     /// Number of writes to the store in a day: renewals, and the heartbeats between them.
     pub writes_per_day: u64,
-    /// Whether leases lapsed in a simulated hour.
+    /// Whether any lease has lapsed in a simulated hour without faults.
     pub has_lapsed: bool,
-    /// Whether leases lapse if each write takes the store's p99. Failures are simulated with such
-    /// writes, so their outages can't be forecast then.
+    /// Whether leases lapse if every write is as slow as the 99th percentile of the store's
+    /// latency. If so, `plan` can't forecast the outages after failures: it simulates failures
+    /// with that latency, so leases would lapse even without the failure.
     pub lapses_at_p99: bool,
-    /// Percentage of that hour in which an average partition was not served.
+    /// The percentage of the simulated hour in which an average partition was not served.
     pub unserved_percent: f64,
 }
 
@@ -97,7 +111,8 @@ impl Margin {
         let stored = trial.renewal_interval() + network.max_delay + network.store_max();
         let until_expiration = SignedDuration::from(interval) - stored;
         let left = scenario.margin(until_expiration);
-        // The driver sends the leases when it has the store's reply.
+        // Unless the nodes watch the store themselves, a renewal needs a second message: the store
+        // replies to the driver, and the driver then sends the leases to the nodes.
         let forwarding = u32::from(!scenario.world_rules().nodes_watch_store) * network.max_delay;
         let terms = [
             (Term::RenewalPoint, due),

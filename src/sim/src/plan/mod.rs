@@ -1,11 +1,16 @@
-//! Forecasts for a cluster, for `leasehold plan`. Each module explains its figures.
+//! Forecasts for `leasehold plan`: will a cluster with these settings renew its leases in time, how
+//! long are its outages after a failure, and how much does it store?
+//!
+//! Most figures come from short simulations of the real driver and nodes. They all start from a
+//! [`Trial`](trial::Trial), a cluster in which every partition already has a lease, so begin
+//! reading there.
 //!
 //! | module | answers |
 //! |---|---|
 //! | [`trial`] | what happens in one simulated run of the cluster? |
 //! | [`margin`] | are leases renewed in time, and how much later could a renewal be stored? |
 //! | [`tolerances`] | at which latency, pause, skew or loss does the first lease lapse? |
-//! | [`experiment`] | what does one fault cost at its best and at its worst moment? |
+//! | [`experiment`] | how long is the outage after one fault, at its best and at its worst moment? |
 //! | [`failures`] | for how long are partitions not served after a crash, a pause or a stop? |
 //! | `writes` | how often does the cluster write to its store? |
 //! | [`batch_sizes`] | how large is a batch when its leases are older, or with more tables? |

@@ -1,30 +1,39 @@
-//! [`ForecastRules`]: how forecasts differ between the models.
+//! The differences between the models `leasehold` and `ignite-3` that matter only to forecasts. The
+//! forecasts and their reports read [`ForecastRules`] instead of asking which model they have.
 
 use leasehold_metadata::catalog::rules::Model;
 
-/// What forecasts assume about a model beyond what simulations show, and what they must say about
-/// their limits.
+/// What a forecast must know about a model (`leasehold` or `ignite-3`) in addition to what the
+/// simulator does: behaviour of real clusters that the forecast has to add to the simulated
+/// results, and warnings for its report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ForecastRules {
-    /// Detection and elections take random times. Simulations use their medians, and forecasts
-    /// their [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
+    /// Whether the detection of a failed node and the elections take random times in a real
+    /// cluster. A simulation uses the medians of these times, so a forecast also tries both ends
+    /// of their [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
     pub has_random_timers: bool,
-    /// A group without a majority of its voters is not served.
+    /// Whether a partition can only be served while a majority of its voting replicas is up. The
+    /// simulator ignores this rule, so the forecast itself adds an outage for each partition that
+    /// loses its majority.
     pub needs_group_majority: bool,
-    /// The store also gets size records and heartbeats.
+    /// Whether the driver writes size records and heartbeats in addition to the batches. If not,
+    /// the storage forecast counts only the batches.
     pub stores_size_records: bool,
-    /// A real driver refuses a cluster with too many partitions, although a simulated driver does
-    /// not.
+    /// Whether a real driver refuses a cluster with too many partitions for its store. A simulated
+    /// driver never does, so the storage forecast computes when this limit is reached.
     pub has_partition_limit: bool,
-    /// What a reader of the simulated times must know, in lines of at most 80 columns.
+    /// A note that is printed with simulated times, and says how real times can differ from them.
+    /// Its lines have at most 80 columns.
     pub caveat: Option<&'static str>,
-    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78
-    /// columns. The source is `tests/data/ignite/cluster`.
+    /// Problems that were observed in real clusters after failures, and that the simulator does
+    /// not reproduce. `plan` prints each entry on one line, so an entry must not be longer than 78
+    /// columns. The measurements are in `tests/data/ignite/cluster`.
     pub not_simulated: &'static [&'static str],
 }
 
 impl ForecastRules {
-    /// The rules of a model.
+    /// Returns the rules for a model. If a forecast must treat the two models differently in a
+    /// further way, add a field here instead of comparing the model elsewhere.
     pub const fn of(model: Model) -> Self {
         match model {
             Model::Leasehold => Self {

@@ -1,5 +1,5 @@
-//! [`StorageForecast`]: the bytes that a cluster stores in each format, and when it exceeds a
-//! limit.
+//! Forecasts how many bytes a cluster stores in each format, and when it exceeds a limit of its
+//! store or of the driver. The point at which a limit is exceeded is called a [`Crossing`].
 //!
 //! The compact formats store the age of each lease, which takes more bytes as it grows. So a
 //! cluster can exceed a limit without getting any new table.
@@ -19,110 +19,134 @@ use crate::plan::trial::Trial;
 use crate::plan::volume::{ClusterRecordSize, Growth, Volume};
 use crate::plan::writes::{DAY_SECONDS, WriteRates};
 
-/// The forecast ends after this many days. Limits are judged with the leases of that day.
+/// The storage forecast looks this many days ahead.
+///
+/// A lease can take more bytes as it gets older. So when the forecast computes how many tables fit
+/// within a limit, without knowing how fast tables are created, it uses the size that leases will
+/// have after this many days.
 pub const FORECAST_DAYS: f64 = 365.0;
 
-/// Days of a month.
 const MONTH_DAYS: f64 = 30.0;
 
-/// The search for a limit ends at this number of tables, or of seconds.
+/// The upper end of the binary searches for the number of tables, or of seconds, at which a limit
+/// is exceeded.
 const MAX_SEARCHED: u64 = 1 << 48;
 
-/// Limits of the store, and the growth of the cluster.
+/// The inputs of a storage forecast that a scenario does not have: the limits of the store, and how
+/// fast the cluster grows.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Capacity {
-    /// Maximum size of a request, bytes, if there is one.
+    /// The size in bytes of the largest request that the store accepts. `None` if there is no
+    /// limit.
     pub max_request_bytes: Option<u64>,
-    /// Maximum size of all keys and values with their history, bytes, if there is one.
+    /// How many bytes the store can hold, counting all keys and values with their history. `None`
+    /// if there is no limit.
     pub quota_bytes: Option<u64>,
-    /// Number of new tables or zones with leases of their own per day, more than 0. They are like
-    /// the present ones, and are created at regular intervals.
+    /// How many tables (or distribution zones, if these have the leases) are created per day. It
+    /// must be more than 0, or `None` if the rate is unknown. The forecast assumes that new tables
+    /// are as large as the present ones, and are created at regular intervals.
     pub tables_per_day: Option<f64>,
 }
 
 /// An estimate of what a cluster stores while no lease changes its holder.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct StorageForecast {
-    /// The limits and the growth.
+    /// The limits and the rate of growth for which this forecast was made.
     #[serde(flatten)]
     pub capacity: Capacity,
-    /// Number of batches per day. New tables add some, and a store that is too slow for all
-    /// renewals gets fewer.
+    /// The number of batches that are stored per day. New tables cause additional batches, and a
+    /// store that is too slow for all renewals gets fewer.
     pub batches_per_day: f64,
-    /// Mean number of requests for one batch. A driver repeats a write while it is pending.
+    /// The mean number of write requests that the driver sends for one stored batch. It is above 1
+    /// if the store is so slow that the driver repeats a write before the reply arrives.
     pub requests_per_batch: f64,
-    /// The formats that can store the leases.
+    /// The forecast for each format and layout. A format that can't store these leases is left
+    /// out.
     pub formats: Vec<FormatCost>,
 }
 
-/// What the cluster stores in one format and layout. As in `leasehold sizes`, this includes keys
-/// and bookkeeping.
+/// How many bytes the cluster would store with one format and layout. As in `leasehold sizes`, the
+/// totals include the keys, the size records, the heartbeats and the cluster record.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct FormatCost {
-    /// Name of the format.
+    /// The name of the format, such as `columnar`.
     pub format: &'static str,
-    /// The layout.
+    /// Whether every batch is stored as a snapshot, or most of them as deltas.
     pub layout: Layout,
-    /// Whether the cluster uses both.
+    /// Whether this is the format and layout that the cluster is configured to use.
     pub is_chosen: bool,
-    /// Only the snapshot or the delta of a renewal, now.
+    /// The size of the snapshot or delta that one renewal stores today, without its key and its
+    /// size record.
     pub bytes_per_renewal: u64,
-    /// In the next 24 hours.
+    /// The bytes that are written to the store in the next 24 hours.
     pub bytes_per_day: u64,
     /// The part of `bytes_per_day` that is keys, size records, heartbeats and the cluster record.
     pub bookkeeping_bytes_per_day: u64,
-    /// What the driver sends in the next 24 hours, with conditions and repeated requests.
+    /// The bytes that the driver sends to the store in the next 24 hours. Unlike `bytes_per_day`,
+    /// this includes repeated requests. For Ignite it also includes the previous batch, which
+    /// Ignite sends with each write so that the store can compare it with the stored one.
     pub sent_bytes_per_day: u64,
-    /// In the next 30 days.
+    /// The bytes that are written to the store in the next 30 days.
     pub bytes_per_month: u64,
-    /// In the last 24 hours of the [forecast](FORECAST_DAYS).
+    /// The bytes that will be written to the store in one day, [`FORECAST_DAYS`] days from now.
     pub bytes_per_day_after_year: u64,
-    /// The history of the retention time, with the snapshot that it begins with. It is that of
-    /// tomorrow, or of the day on which the history first has its full length.
+    /// The bytes of the revisions that history compaction leaves in the store: all writes within
+    /// the retention time (the setting `retain`), and the snapshot that precedes them. This is the
+    /// size one day from now, or one retention time from now if that is later.
     pub bytes_retained: u64,
-    /// When a snapshot exceeds the maximum size of a request.
+    /// When the request that writes a snapshot becomes too large for the store. `None` if the
+    /// store has no such limit.
     pub request_limit: Option<Crossing>,
-    /// When the history and the sizes of older batches exceed the quota.
+    /// When the total content of the store exceeds its quota. The content consists of the
+    /// revisions that history compaction has not deleted yet, and the size records of the deleted
+    /// batches. `None` if there is no quota.
     pub quota: Option<Crossing>,
-    /// When the cluster has more partitions than a real driver accepts with this store.
+    /// When the cluster has more partitions than a real driver accepts with this store. `None` if
+    /// the model has no such limit.
     pub partition_limit: Option<Crossing>,
 }
 
-/// What a limit bounds.
+/// The kinds of limit that a growing cluster can exceed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LimitKind {
-    /// The bytes of a request to the store.
+    /// The maximum size of one request to the store, in bytes.
     Request,
-    /// The bytes in the store.
+    /// The maximum size of everything that the store holds, in bytes.
     Quota,
-    /// The partitions of a real driver.
+    /// The maximum number of partitions that a real driver accepts.
     Partitions,
 }
 
-/// When a limit is exceeded.
+/// The point at which a cluster exceeds a limit, as a number of tables and as a time.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Crossing {
-    /// What the limit bounds.
+    /// Which limit is exceeded. It also determines the unit of `limit`.
     pub kind: LimitKind,
-    /// The limit, in bytes or partitions.
+    /// The value of the limit: a number of partitions for [`LimitKind::Partitions`], and otherwise
+    /// bytes.
     pub limit: u64,
-    /// Number of tables and zones that exceeds it. `None` if the present ones do. Without a rate
-    /// of new tables, their leases have the size that they have at the end of the forecast.
+    /// The total number of tables and zones at which the limit is exceeded. `None` if the cluster
+    /// exceeds the limit without any new table. If no rate of new tables is given, the number is
+    /// computed for leases that are [`FORECAST_DAYS`] days older than now, because older leases
+    /// can take more bytes.
     pub tables: Option<u64>,
-    /// Days until then. `None` if that depends on new tables, and their rate is unknown.
+    /// The number of days until the limit is exceeded. `None` if that can't be computed: the
+    /// present tables stay within the limit for the next [`FORECAST_DAYS`] days, and the user has
+    /// given no rate of new tables.
     pub after_days: Option<f64>,
 }
 
 impl Crossing {
-    /// Whether the limit is exceeded before the end of the [forecast](FORECAST_DAYS).
+    /// Whether the limit is known to be exceeded within the next [`FORECAST_DAYS`] days.
     pub fn is_within_forecast(&self) -> bool {
         self.after_days.is_some_and(|days| days <= FORECAST_DAYS)
     }
 }
 
 impl FormatCost {
-    /// The crossings of all limits, the first one first.
+    /// Returns the point at which each limit is exceeded, with the earliest in time first.
+    /// Crossings whose time is unknown come last, ordered by their number of tables.
     pub fn crossings(&self) -> Vec<Crossing> {
         let all = [self.request_limit, self.quota, self.partition_limit];
         let mut crossings: Vec<_> = all.into_iter().flatten().collect();
@@ -133,13 +157,14 @@ impl FormatCost {
 }
 
 impl StorageForecast {
-    /// The format and layout that the cluster uses. `None` if it can't store the leases.
+    /// The forecast for the format and layout that the cluster is configured to use. `None` if that
+    /// format can't store the leases.
     pub fn chosen(&self) -> Option<&FormatCost> {
         self.formats.iter().find(|cost| cost.is_chosen)
     }
 
-    /// The forecast for the usual formats, and for that of the cluster. `hour` is the result of
-    /// [`Trial::simulate_hour`].
+    /// Makes the forecast for snapshots in each format, for `columnar` with deltas, and for the
+    /// format and layout that the cluster uses. `hour` is the result of [`Trial::simulate_hour`].
     ///
     /// # Errors
     /// If the simulation of the growth fails.
@@ -169,7 +194,8 @@ impl StorageForecast {
         Self::of_formats(trial, hour, capacity, &formats)
     }
 
-    /// The forecast for these formats.
+    /// Makes the storage forecast for each combination of format and layout in `formats`. `hour` is
+    /// the result of [`Trial::simulate_hour`].
     pub(super) fn of_formats(
         trial: &Trial,
         hour: &RunMetrics,
@@ -184,7 +210,8 @@ impl StorageForecast {
         let tick = trial.scenario.timings.tick;
         let grown = GrownLeases::new(leases, capacity.tables_per_day, tick);
         let tables = trial.state.catalog.tables().iter().count() as u64;
-        // A delta lists the holders of new leases about as tightly as `columnar` does.
+        // The leases of a new table take about as many bytes in a delta as in a `columnar`
+        // snapshot, so that format serves as the estimate for deltas.
         let columnar = BatchSizes::of(leases, Format::Columnar)
             .and_then(|sizes| sizes.with_growth(&grown, Format::Columnar));
         let estimator = Estimator {
@@ -213,22 +240,24 @@ impl StorageForecast {
     }
 }
 
-/// What the forecasts of all formats have in common.
+/// The inputs that are computed once, and then used for the forecast of each format.
 struct Estimator<'a> {
     trial: &'a Trial,
     capacity: Capacity,
     rates: WriteRates,
     requests_per_batch: f64,
-    /// The catalog with the settings of the forecast.
+    /// The cluster's tables, nodes and settings, from which the driver's limit on partitions is
+    /// computed.
     catalog: Catalog,
-    /// Number of the present tables and zones.
+    /// The number of tables and zones that the cluster has today.
     tables: u64,
     grown: GrownLeases,
     growth: Growth,
 }
 
 impl Estimator<'_> {
-    /// `None` if the format can't store the leases.
+    /// Makes the forecast for one format and layout. Returns `None` if the format can't store the
+    /// leases.
     fn cost(&self, storage: StorageFormat) -> Option<FormatCost> {
         let scenario = &self.trial.scenario;
         let leases = &self.trial.state.leases;
@@ -281,8 +310,12 @@ impl Estimator<'_> {
         })
     }
 
-    /// Finds when an amount exceeds a limit. The amount grows with the time, in seconds, and with
-    /// the number of tables.
+    /// Finds when `amount`, such as the size of the store, first exceeds `limit`. If only new
+    /// tables would make it exceed the limit, and their rate is unknown, no time can be given. The
+    /// function then finds only the number of tables at which the limit is exceeded.
+    ///
+    /// The second argument of `amount` is a time in seconds from now. Its result must not decrease
+    /// with that time or with the number of tables, because this is a binary search.
     fn find_crossing(
         &self,
         volume: Volume<'_>,
@@ -313,7 +346,9 @@ impl Estimator<'_> {
     }
 }
 
-/// The smallest whole number from which a condition holds, or else [`MAX_SEARCHED`].
+/// Returns the smallest whole number for which `holds` is true, or [`MAX_SEARCHED`] if there is
+/// none below that. This is a binary search, so once `holds` is true for a number, it must be true
+/// for all larger numbers.
 fn first_number(holds: impl Fn(f64) -> bool) -> f64 {
     let mut low = 0_u64;
     let mut high = MAX_SEARCHED;

@@ -1,4 +1,7 @@
-//! [`Sweep`]: the forecast for each combination of the values of one or two settings.
+//! `plan --sweep`: repeats the forecast for a range of values of one or two settings.
+//!
+//! The result is printed as a table. An [`Axis`] has the values of one setting, a [`Point`] is one
+//! combination of values, and a [`Cell`] is the forecast for that combination.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,21 +18,21 @@ use crate::plan::trial::Trial;
 const DEFAULT_STEPS: u32 = 8;
 const MAX_STEPS: u32 = 32;
 
-/// No setting can be longer than the longest lease interval.
+/// The largest value that a sweep accepts for any setting.
 const MAX_VALUE: Duration = MAX_LEASE_INTERVAL;
 
 /// A setting that a sweep can change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Setting {
-    /// Duration of a lease.
+    /// How long a lease is valid after a renewal.
     LeaseInterval,
-    /// Maximum difference between two clocks.
+    /// The largest difference between two clocks that the cluster is designed for.
     MaxSkew,
     /// Latency of each request to the store.
     StoreLatency,
     /// Delay of each message.
     NetworkDelay,
-    /// Time until a node that is down leaves the topology.
+    /// How long a node must be silent before it is considered down.
     Detection,
 }
 
@@ -42,7 +45,8 @@ impl Setting {
         Self::Detection,
     ];
 
-    /// Name of its flag.
+    /// The name of the setting in `--sweep`, such as `max-skew`. The flag that gives the setting a
+    /// single value has the same name: `--max-skew`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::LeaseInterval => "lease-interval",
@@ -53,7 +57,9 @@ impl Setting {
         }
     }
 
-    /// A time as the value of its flag. Only the latencies are more precise than a millisecond.
+    /// Formats a time as a value for this setting's command-line flag. The store latency and the
+    /// network delay keep their microseconds, and the other settings are rounded up to
+    /// milliseconds.
     pub fn flag_value(self, time: Duration) -> String {
         match self {
             Self::StoreLatency | Self::NetworkDelay => format!("{}us", time.micros()),
@@ -64,17 +70,17 @@ impl Setting {
     }
 }
 
-/// The values of one setting.
+/// One dimension of a sweep: a setting, and the values that are tried for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Axis {
-    /// The setting.
+    /// The setting that changes along this axis.
     pub setting: Setting,
-    /// Its values, ascending. At least two.
+    /// The values to try, in ascending order. There are at least two.
     pub values: Vec<Duration>,
 }
 
-/// Parses `NAME=FROM..TO[:STEPS]`. Each value is the same multiple of the one before, rounded to
-/// two digits.
+/// Parses `NAME=FROM..TO[:STEPS]`. The values grow from FROM to TO by a constant factor, and those
+/// in between are rounded to two significant digits.
 impl FromStr for Axis {
     type Err = String;
 
@@ -131,12 +137,14 @@ impl FromStr for Axis {
     }
 }
 
-/// One or two axes.
+/// The parsed value of `--sweep`: the settings that change along the rows and the columns of the
+/// printed table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sweep {
-    /// The lease interval if it changes, otherwise the first axis.
+    /// The axis along the rows of the table. It is the lease interval if that is one of the swept
+    /// settings, and otherwise the setting that was given first.
     pub rows: Axis,
-    /// The other axis.
+    /// The axis along the columns of the table. `None` if only one setting is swept.
     pub columns: Option<Axis>,
 }
 
@@ -160,16 +168,17 @@ impl FromStr for Sweep {
     }
 }
 
-/// The values of one combination.
+/// One combination of values in a sweep: each swept setting with its value.
 pub type Point = Vec<(Setting, Duration)>;
 
 impl Sweep {
-    /// Number of combinations in a row.
+    /// The number of columns of the printed table, which is 1 if only one setting is swept.
     pub fn width(&self) -> usize {
         self.columns.as_ref().map_or(1, |axis| axis.values.len())
     }
 
-    /// All combinations, row by row.
+    /// Returns all combinations of values in the order of the printed table: row by row, and within
+    /// a row from left to right.
     pub fn points(&self) -> Vec<Point> {
         let mut points = Vec::new();
         for value in &self.rows.values {
@@ -186,9 +195,12 @@ impl Sweep {
         points
     }
 
-    /// Marks the sensible choices among the cells of all [`points`](Self::points): the shortest
-    /// safe lease interval of each column, which has the shortest outages. If the lease interval is
-    /// fixed, all safe cells.
+    /// Sets `is_recommended` on the cells that are good choices. `cells` must be in the order of
+    /// [`points`](Self::points).
+    ///
+    /// If the lease interval is swept, each column recommends its shortest interval with the
+    /// verdict [`Safe`](Verdict::Safe), because that one has the shortest outages. Otherwise all
+    /// safe cells are recommended.
     pub fn recommend(&self, cells: &mut [Cell]) {
         let per_column = if self.rows.setting == Setting::LeaseInterval {
             1
@@ -207,39 +219,47 @@ impl Sweep {
     }
 }
 
-/// The forecast for one combination. An invalid cell has no figures.
+/// The forecast for one combination of values in a sweep. If these values are not valid settings,
+/// the cell has an `error` instead of figures.
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 pub struct Cell {
-    /// The settings.
+    /// The values that the swept settings have in this cell.
     #[serde(skip)]
     pub point: Point,
-    /// `None` if the settings are invalid. In JSON that is `invalid`.
+    /// Whether leases are renewed in time. `None` if the settings are invalid, which JSON shows as
+    /// `"invalid"`.
     #[serde(serialize_with = "verdict_or_invalid")]
     pub verdict: Option<Verdict>,
-    /// See [`Sweep::recommend`].
+    /// Whether the report suggests these settings as a good choice. [`Sweep::recommend`] sets it.
     pub is_recommended: bool,
-    /// See [`Margin::left`].
+    /// The time that the slowest renewal has left to reach the holder once it is stored. `None` if
+    /// the settings are invalid.
     #[serde(rename = "margin_us", with = "as_micros")]
     pub margin: Option<SignedDuration>,
-    /// See [`Margin::unserved_percent`].
+    /// The percentage of a simulated hour without faults in which an average partition was not
+    /// served.
     pub unserved_percent: Option<f64>,
-    /// Longest outage after a crash of the node with the most leases, of the partitions that can
-    /// fail over. `None` unless leases are renewed in time, and if the outage has no end.
+    /// The longest outage after a crash of the node with the most leases. Partitions that can't
+    /// fail over to another replica are left out, unless the crash interrupts only such
+    /// partitions. `None` if leases lapse even without a crash, if the outage never ends, or if
+    /// the settings are invalid.
     #[serde(rename = "node_outage_us", with = "as_micros")]
     pub node_outage: Option<Duration>,
     /// Number of partitions that `node_outage` leaves out, because they can't fail over.
     pub without_failover: Option<usize>,
-    /// All that is stored in the next 24 hours, bytes. `None` also if the format can't store the
-    /// leases.
+    /// The bytes that are written to the store in the next 24 hours. `None` if the settings are
+    /// invalid, or if the format can't store the leases.
     pub bytes_per_day: Option<u64>,
-    /// The first limit that is exceeded before the end of the forecast.
+    /// The limit on storage or partitions that the cluster exceeds earliest. `None` if it exceeds
+    /// none within the year that the forecast covers.
     pub exceeded_limit: Option<Crossing>,
-    /// Why the settings are invalid.
+    /// The message that explains why the settings are invalid. `None` if they are valid.
     pub error: Option<String>,
 }
 
 impl Cell {
-    /// The forecast for a cluster that has the settings of `point`.
+    /// Makes the forecast for one combination of values. The caller must already have applied the
+    /// values of `point` to `trial`.
     ///
     /// # Errors
     /// If a simulation fails.
@@ -280,7 +300,7 @@ impl Cell {
         self.verdict.is_some_and(Verdict::is_in_time)
     }
 
-    /// A cell whose settings are refused for this reason.
+    /// Creates a cell without figures, for values that are not valid settings. `error` says why.
     pub fn invalid(point: &Point, error: String) -> Self {
         Self {
             point: point.clone(),

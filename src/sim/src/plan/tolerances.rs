@@ -1,5 +1,7 @@
-//! [`Tolerance`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses,
-//! found by bisection.
+//! Finds how much disturbance a cluster tolerates before the first lease lapses.
+//!
+//! For each [`Cause`], such as the latency of the store, a binary search simulates a small cluster
+//! with larger and smaller values. The result is a [`Tolerance`].
 
 use std::time::Duration;
 
@@ -10,46 +12,52 @@ use serde::Serialize;
 use crate::SimulationError;
 use crate::plan::trial::{HOUR, Trial, step_clocks};
 
-/// Length of a run with constant delays, in renewals.
+/// To find out whether leases lapse with given constant delays, the cluster is simulated for this
+/// many renewal intervals.
 const RENEWALS: u32 = 12;
 
-/// Number of runs for a percentage of lost messages. Leases must lapse in most of them.
+/// Which messages are lost is random, so each percentage of message loss is simulated with up to
+/// this many seeds. The percentage counts as causing lapses if leases lapse with more than half of
+/// these seeds.
 const LOSS_SEEDS: u64 = 5;
 
-/// A pause begins before each of this many ticks up to a renewal.
+/// To find the worst moment for a pause of the driver, one run pauses it just before the tick at
+/// which it would renew the leases, the next run one tick earlier, and so on. At most this many
+/// moments are tried.
 const PAUSED_TICKS: u32 = 8;
 
-/// What is increased until a lease lapses.
+/// A disturbance that is increased until a lease lapses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// Latency of each request.
+    /// The time that the store takes for every request.
     StoreLatency,
-    /// One pause of the active driver, at the worst moment.
+    /// The length of a single pause of the active driver that begins at the worst moment.
     DriverPause,
-    /// Delay of each message.
+    /// The time that every message takes on the network.
     NetworkDelay,
-    /// How far one node's clock is ahead.
+    /// How far the clock of one node is ahead of all other clocks.
     ClockSkew,
-    /// Percentage of lost messages, for an hour.
+    /// The percentage of messages that the network loses during a simulated hour.
     MessageLoss,
 }
 
-/// Where leases begin to lapse if one cause grows and the others stay as they are.
+/// The value at which leases begin to lapse if one disturbance grows and all other settings stay as
+/// they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Tolerance {
-    /// The cause.
+    /// The disturbance that was increased.
     pub cause: Cause,
     /// Unit of the values: `ms` or `percent`.
     pub unit: &'static str,
     /// The smallest value at which a lease lapses. `None` if none does up to `searched_up_to`.
     pub lapses_at: Option<u64>,
-    /// The largest value that was tried.
+    /// The upper end of the search: the lease interval, or 100 for a percentage.
     pub searched_up_to: u64,
 }
 
 impl Cause {
-    /// All causes.
+    /// All causes, for a caller that wants to find the tolerance for each.
     pub const ALL: [Self; 5] = [
         Self::StoreLatency,
         Self::DriverPause,
@@ -58,7 +66,8 @@ impl Cause {
         Self::MessageLoss,
     ];
 
-    /// Finds the tolerance.
+    /// Finds the smallest value of this disturbance at which a lease lapses, by a binary search in
+    /// a small cluster with the settings of `trial`.
     ///
     /// # Errors
     /// If a simulation fails.
@@ -101,6 +110,10 @@ impl Cause {
             }
             Self::DriverPause => {
                 let [_, mut slowest] = trial.with_extreme_elections();
+                // In Ignite, the nodes that can run a driver also form the store. If there are only
+                // two such nodes and one is paused, the store has no majority, so the other node's
+                // driver can't take over. The simulated store would keep working, so remove the
+                // standby, or the tolerance would come out too high.
                 if !trial.scenario.can_replace_driver() {
                     slowest.scenario.cluster.drivers = 1;
                 }
@@ -112,7 +125,8 @@ impl Cause {
     }
 }
 
-/// Whether leases lapse without any fault if each request takes the store's p99.
+/// Whether leases lapse without any fault if every request is as slow as the 99th percentile of the
+/// store's latency.
 pub(super) fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
     trial
         .reduced()
@@ -143,7 +157,8 @@ fn lapses_with_loss(mut trial: Trial, percent: u32) -> Result<bool, SimulationEr
         ..Operation::new(trial.steady_from(), Action::Drop)
     };
     let (mut lapses, mut seed) = (0, 0);
-    // Ends as soon as the majority is certain.
+    // Stop as soon as more than half of the `LOSS_SEEDS` runs have had the same result, with or
+    // without a lapse.
     while 2 * lapses.max(seed - lapses) <= LOSS_SEEDS {
         trial.scenario.seed = seed;
         if trial.lapses(vec![loss.clone()], HOUR)? {

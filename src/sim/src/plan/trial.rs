@@ -1,4 +1,10 @@
-//! [`Trial`]: a cluster in its steady state, and simulated runs of it with faults.
+//! The starting point of every forecast: a [`Trial`] is a cluster in its *steady state*, in which
+//! each partition has an accepted lease and the driver only renews. The other modules of `plan`
+//! start simulations from it, add faults, and observe the outages.
+//!
+//! The leases are computed directly instead of being granted in a simulation. Where the number of
+//! leases does not matter, the forecasts use a *reduced* trial, which has the same timings but only
+//! a few nodes and partitions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -31,32 +37,44 @@ use crate::measure::{MetricsCollector, RunMetrics};
 use crate::plan::rules::ForecastRules;
 use crate::{Observer, START_TIME, Simulation, SimulationError, first_renewal};
 
-/// Length of runs whose result depends on random delays or losses.
+/// For how long a forecast simulates a cluster when the result depends on chance, such as on random
+/// delays or random losses of messages.
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Number of nodes of a [reduced](Trial::reduced) cluster, and its maximum number of drivers.
+/// The number of nodes in the small cluster of [`Trial::reduced`], and also its maximum number of
+/// drivers.
 const REDUCED_PROCESSES: u32 = 3;
 
-/// Number of its partitions: enough for each node to hold some.
+/// The number of partitions in the small cluster of [`Trial::reduced`]. It is large enough for each
+/// node to hold some leases.
 const REDUCED_PARTITIONS: u32 = 24;
 
-/// A cluster in which each partition has an accepted lease, with its store, network and clocks.
+/// The description of a cluster in which each partition already has an accepted lease. Each
+/// simulation of a forecast starts from such a cluster.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The settings. They have no operations or clients. Drivers run alone, unless a failure puts
-    /// one on a node.
+    /// The settings of the cluster, its store and its network, without any faults or client load.
+    /// In this scenario the drivers are processes of their own, even for Ignite. Only the forecast
+    /// of a failure may put one on a node.
     pub scenario: Scenario,
-    /// Tables, replicas and leases. The batch is in the form that is stored.
+    /// The tables, replicas and leases with which each simulation starts. The storage forecast
+    /// also encodes these leases to measure the size of a batch.
     pub state: Arc<InitialState>,
-    /// Whether the replicas are those of a stored cluster. Otherwise they are drawn.
+    /// Whether the placement of the replicas was read from an existing cluster. Otherwise the
+    /// forecast has assumed a placement, and the real cluster may have another.
     pub has_known_replicas: bool,
-    /// How far the clocks of the nodes are ahead, unless the model's default is assumed.
+    /// How far the clocks of the nodes are ahead of the drivers' clocks. `None` if the user gave
+    /// no value, so that the model's default applies.
     clock_skew: Option<Duration>,
 }
 
 impl Trial {
-    /// The cluster of a valid scenario. Tables without stored leases were created within the last
-    /// `age`.
+    /// Builds the cluster that a scenario describes, and gives each partition an accepted lease.
+    /// The scenario must be valid.
+    ///
+    /// `clock_skew` says how far the nodes' clocks are ahead of the drivers' clocks, or is `None`
+    /// for the model's default. If the scenario does not already contain leases for a table, the
+    /// table gets leases that started at a random time, at most `age` ago.
     pub fn new(scenario: &Scenario, clock_skew: Option<Duration>, age: Duration) -> Self {
         Self {
             state: Arc::new(steady_state(scenario, age)),
@@ -76,7 +94,8 @@ impl Trial {
                 network: scenario.network,
                 exchange: scenario.exchange.clone(),
                 failures: scenario.failures,
-                // A move for even shares would count as a lapse.
+                // Balancing is off, because moving a lease interrupts its partition for a moment,
+                // and the forecast would take that interruption for a lapse.
                 balance: BalanceConfig {
                     by: BalancePolicy::Off,
                     ..BalanceConfig::default()
@@ -92,7 +111,8 @@ impl Trial {
         }
     }
 
-    /// How far the clocks of the nodes are ahead of those of the drivers.
+    /// How far the clocks of the nodes are ahead of the drivers' clocks in this trial. Unless the
+    /// user gave a value, it is zero or the maximum skew, depending on the model.
     pub fn clock_skew(&self) -> Duration {
         let scenario = &self.scenario;
         self.clock_skew.unwrap_or(
@@ -108,8 +128,8 @@ impl Trial {
         )
     }
 
-    /// A small cluster with the same settings. All steady leases are renewed by one write, so the
-    /// moment at which they lapse does not depend on their number.
+    /// Returns a small cluster with the same timings, which is quick to simulate. One write renews
+    /// all leases, so the time at which they lapse does not depend on how many there are.
     pub(super) fn reduced(&self) -> Self {
         let mut scenario = self.scenario.clone();
         scenario.seed = Scenario::default().seed;
@@ -127,7 +147,8 @@ impl Trial {
         Self::new(&scenario, self.clock_skew, Duration::ZERO)
     }
 
-    /// This trial with the maximum delay for each message, and the store's p99 for each request.
+    /// Removes the randomness from the delays: every message takes the maximum network delay, and
+    /// every store request takes the 99th percentile of the store's latency.
     pub(super) fn with_constant_delays(mut self) -> Self {
         let network = &mut self.scenario.network;
         network.min_delay = network.max_delay;
@@ -135,7 +156,6 @@ impl Trial {
         self
     }
 
-    /// This trial with equal clocks.
     pub(super) fn without_clock_skew(self) -> Self {
         Self {
             clock_skew: Some(Duration::ZERO),
@@ -143,7 +163,9 @@ impl Trial {
         }
     }
 
-    /// This trial with the shortest and with the longest elections of its model.
+    /// Returns two copies of this trial. In the first, the takeover by a standby and the election
+    /// of a partition's leader take the shortest time that the model allows, and in the second the
+    /// longest. The copies are equal if the model has no random timers.
     pub(super) fn with_extreme_elections(&self) -> [Self; 2] {
         [0, 1].map(|end| {
             let mut trial = self.clone();
@@ -158,7 +180,12 @@ impl Trial {
         })
     }
 
-    /// The settings with the state, and with the drivers where the model has them.
+    /// Returns a complete description of the cluster that is being forecast. Callers use it to ask,
+    /// for example, whether the store survives the failure of certain nodes.
+    ///
+    /// The field `scenario` can't answer that, because it lacks the tables and leases of `state`,
+    /// and makes each driver a process of its own. In the returned scenario, the drivers run where
+    /// the model puts them, which in `ignite-3` is on nodes.
     pub(super) fn whole_scenario(&self) -> Scenario {
         Scenario {
             initial_state: Some(self.state.clone()),
@@ -167,13 +194,14 @@ impl Trial {
         }
     }
 
-    /// The node that holds the lease of a group.
+    /// The node that holds the lease of a partition at the start of each run.
     pub(super) fn holder(&self, group: GroupId) -> Option<&NodeName> {
         let leases = &self.state.leases;
         Some(leases.dictionary().node(leases.get(group)?.holder()).1)
     }
 
-    /// Whether a group can be served while these nodes are down, without new replicas.
+    /// Whether the remaining replicas of a partition can serve it while the nodes in `down` are
+    /// down. That takes one voting replica, or in Ignite a majority of them.
     pub(super) fn can_fail_over(&self, group: GroupId, down: &[NodeName]) -> bool {
         let assignment = self.state.catalog.assignment(group);
         let is_up = |name: &NodeName| !down.contains(name);
@@ -182,8 +210,13 @@ impl Trial {
                 && assignment.has_only_minority(is_up))
     }
 
-    /// The node whose failure moves the most leases, as a list for a failure. One without which the
-    /// store stops comes last.
+    /// Returns the node whose failure moves the most leases to other nodes. In Ignite, the store
+    /// runs on nodes, and a node without which the store would stop is chosen only if no other node
+    /// holds leases.
+    ///
+    /// The result is a list so that it can be put directly into a
+    /// [`Failure`](super::failures::Failure). It has one name, or none if the cluster has no
+    /// leases.
     pub fn busiest_node(&self) -> Vec<NodeName> {
         let mut counts = BTreeMap::<_, (usize, usize)>::new();
         for (group, holder) in self
@@ -205,8 +238,10 @@ impl Trial {
         busiest.map_or(Vec::new(), |(node, _)| node.to_vec())
     }
 
-    /// The table or zone with the most partitions, if possible one that can fail over. Of equal
-    /// ones the last, which gets its leases last.
+    /// Returns the kind and id of the table or zone with the most partitions. Tables whose
+    /// partitions can't fail over to another replica are considered only if there are no others.
+    /// Among equally large tables it returns the one with the highest id, which is the worst case,
+    /// because the driver grants its leases last.
     pub fn largest_object(&self) -> Option<(GroupKind, i32)> {
         let largest = self
             .state
@@ -223,10 +258,13 @@ impl Trial {
         largest.map(|(object, _)| object)
     }
 
-    /// The number of nodes whose restart can lead to a batch that the real nodes of the model
-    /// misread. Each must get a lease while its old id still has one. 0 if the present batch is
-    /// misread, and `None` if one restart of each node is not enough, or if the cluster has too
-    /// many names for that fault.
+    /// How many nodes must restart before the cluster can hit Ignite's bug IGNITE-28013, in which
+    /// nodes read wrong holders from a batch that has more than 8 node ids under at most 8 names.
+    ///
+    /// A restart adds an id to the batch if the node gets a new lease while its old id still has
+    /// one. Returns 0 if the present batch is already misread. Returns `None` if the model does not
+    /// have the bug, if the cluster has more than 8 nodes or too few leases, or if one restart of
+    /// each node is not enough.
     pub fn restarts_until_misread(&self) -> Option<u32> {
         let rules = self.scenario.rules();
         if rules.misreads(&self.state.leases) {
@@ -238,17 +276,19 @@ impl Trial {
         (rules.misreads_many_ids && has_leases && restarts <= nodes).then_some(restarts)
     }
 
-    /// Time between two renewals.
     pub(super) fn renewal_interval(&self) -> Duration {
         self.scenario.timings.renewal_interval()
     }
 
-    /// Time of the second renewal, counted from the start. From then on the start has no effect.
+    /// The time from the start of a run until its second renewal. By then, the start of the
+    /// simulated processes has no effect any more, so the forecasts inject their faults from this
+    /// time on.
     pub fn steady_from(&self) -> Duration {
         first_renewal(&self.scenario) + self.renewal_interval()
     }
 
-    /// Starts a run with these faults.
+    /// Creates a simulation of this cluster on a store in memory, in which `operations` are
+    /// scheduled.
     pub(super) fn start(
         &self,
         mut operations: Vec<Operation>,
@@ -262,15 +302,17 @@ impl Trial {
                 max_offset: Duration::ZERO,
                 bound: Some(self.scenario.timings.lease_interval),
             },
-            // The format changes no simulated time, and deltas are the fastest to compute.
+            // The storage format does not affect any simulated time, so choose the one that is
+            // quickest to simulate. That is the default of a real cluster, which mostly encodes
+            // small deltas.
             store: StoreSettings::of_real_cluster(),
             ..self.scenario.clone()
         };
         Ok(Simulation::new(scenario, MemoryStore::new_crashable()?)?)
     }
 
-    /// Simulates an hour without faults, with few leases and the whole distribution of the store's
-    /// latency.
+    /// Simulates an hour without faults, in a small cluster with the same timings. The delays of
+    /// the store and the network are random, so the run also meets the rare slow writes.
     ///
     /// # Errors
     /// If the simulation fails.
@@ -281,7 +323,9 @@ impl Trial {
         Ok(collector.finish(simulation.cluster()))
     }
 
-    /// Whether a lease lapses within `duration` after the cluster is steady.
+    /// Runs the cluster with these faults, and returns whether any partition stops being served.
+    /// The run ends at the first interruption, or `duration` after
+    /// [`steady_from`](Self::steady_from).
     pub(super) fn lapses(
         &self,
         faults: Vec<Operation>,
@@ -301,7 +345,8 @@ impl Trial {
     }
 }
 
-/// An operation that sets clocks forward.
+/// Creates an operation that sets the clocks of `target`, such as `node1` or `nodes`, forward by
+/// `step`.
 pub(super) fn step_clocks(target: &str, at: Duration, step: Duration) -> Operation {
     Operation {
         target: Some(target.to_owned()),
@@ -310,34 +355,40 @@ pub(super) fn step_clocks(target: &str, at: Duration, step: Duration) -> Operati
     }
 }
 
-/// The times without a server of one group.
+/// A summary of the outages that one partition has had in a run. All of them have ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EndedOutage {
-    /// The longest one.
+    /// The length of the partition's longest outage.
     pub longest: Duration,
-    /// When that began, since the start.
+    /// When the longest outage began, counted from the start of the run.
     pub longest_from: Duration,
-    /// When the last one ended, since the start.
+    /// When the partition's last outage ended, counted from the start of the run.
     pub back_at: Duration,
 }
 
-/// An observer that records the groups that are served again.
+/// An observer that records each outage of a partition when it ends. It also records when leases
+/// expired and when a driver became active, so that a forecast can say how much of an outage was
+/// spent waiting for each of these.
 #[derive(Debug, Default)]
 pub(super) struct EndedOutages {
-    /// The outage of each of them.
+    /// The partitions that were interrupted and then served again, with their outages.
     pub groups: GroupMap<EndedOutage>,
-    /// Expirations of the accepted leases that were replaced, in that order, counted from the
-    /// start.
+    /// The partition and the expiration of each accepted lease that was replaced or removed, in
+    /// the order in which that happened. Expirations are counted from the start of the run.
     pub expirations: Vec<(GroupId, Duration)>,
-    /// When a driver last became active, counted from the start.
+    /// When a driver last became active, counted from the start of the run.
     pub driver_active_at: Duration,
-    /// Number of simulated events.
+    /// The number of events that the simulation has processed. The test
+    /// `long_wait_for_a_replacement_takes_no_more_events` uses it to check that the simulation
+    /// does not get longer if a dead node is replaced after a day instead of after five minutes.
     #[cfg(test)]
     pub events: u64,
 }
 
 impl EndedOutages {
-    /// Lets the outages that have ended after `time` end later by `delay`.
+    /// Makes each outage that ended after `time` longer by `delay`. An experiment saves work by
+    /// replacing dead nodes `delay` earlier than the real cluster would, and then corrects the
+    /// outages with this function.
     pub(super) fn extend_after(&mut self, time: Duration, delay: Duration) {
         let groups: Vec<_> = self.groups.keys().copied().collect();
         for group in groups {
@@ -393,8 +444,11 @@ impl Observer for EndedOutages {
     }
 }
 
-/// The state in which all handovers are complete. Stored leases keep their start, and their holder
-/// if it is a voter.
+/// Builds the state in which each partition has an accepted lease, and no handover is in progress.
+///
+/// If the scenario already contains a lease for a partition, that lease keeps its start time. It
+/// also keeps its holder, if that node has a voting replica. For the other partitions, one random
+/// start time is drawn per table, at most `age` ago.
 fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     let names = scenario.process_names().nodes().to_vec();
     let mut random = SplitMix64::new(scenario.seed);
@@ -450,8 +504,8 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     state
 }
 
-/// The holder of each group, as the driver of the model chooses it. A stored holder stays if it is
-/// a voter.
+/// Chooses a holder for each partition in the way in which the model's driver would. The holder of
+/// a lease in `stored` is kept if it has a voting replica of the partition.
 fn choose_holders<'a>(
     scenario: &Scenario,
     assignments: &'a Assignments,
@@ -461,7 +515,9 @@ fn choose_holders<'a>(
     let mut shares = BTreeMap::<&NodeName, usize>::new();
     let is_even = scenario.balance.by == BalancePolicy::Count;
     let is_hashed = !scenario.world_rules().nodes_watch_store;
-    // The second pass stands for the moves that even out the first choices.
+    // If the driver balances the number of leases per node, go through the partitions twice. The
+    // second pass knows how many leases each node got in the first, and reassigns leases as the
+    // driver's balancing would.
     for _ in 0..=u8::from(is_even) {
         for (group, assignment) in assignments.iter() {
             let kept = stored

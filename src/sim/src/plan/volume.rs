@@ -1,8 +1,12 @@
-//! `Volume`: an estimate of all keys and values that a cluster without failures writes, at any time
-//! from now on.
+//! Estimates how many bytes a cluster without failures writes and keeps, at any time from now on.
+//! The storage forecast is built on it, and `compare` and `run` use it for their estimates.
 //!
-//! It multiplies the numbers of writes with the sizes of their encodings.
+//! It multiplies the number of writes of each kind by the size of their encoding.
 //! `tests/cli/stored_bytes.rs` compares the result with what `leasehold run` stores.
+//!
+//! Size records also cause writes when they get old. When their batches are deleted, the size
+//! records of each 10 minutes are rewritten as one value, a *pack*. Later, the pack is replaced by
+//! a *bucket*, which has only their sums.
 
 use std::time::Duration;
 
@@ -22,35 +26,44 @@ use crate::plan::batch_sizes::{BatchSizes, renewal_delta_bytes};
 use crate::plan::rules::ForecastRules;
 use crate::plan::writes::{DAY_SECONDS, WriteRates};
 
-/// Number of times at which the rate of writing is computed, to add it up for a period.
+/// The rate of writing changes as batches grow. To get the total for a period, the period is
+/// divided into this many steps, and the rate is computed for each.
 const STEPS: u32 = 200;
 
-/// Number of packs of size records in a day, and later of the buckets that they are merged into.
+/// Old size records are combined into one stored value (a *pack*) for each 10 minutes, and each
+/// pack is later replaced by its sums (a *bucket*). This is the number of packs per day, and so
+/// also of buckets.
 const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET.as_millis() as f64;
 
-/// Typical size of the time and the revision of a size record in a pack, bytes.
-const PACKED_ROW_BYTES: f64 = 5.0;
+/// The typical bytes for the time and the revision of one size record in a *pack*, the stored value
+/// that combines the old size records of 10 minutes.
+const PACKED_SIZE_RECORD_BYTES: f64 = 5.0;
 
-/// Typical size of the rest of a pack, bytes: its key, its header, and the values of the three size
-/// records that differ from the one before.
+/// The typical fixed bytes of a *pack*, the stored value that combines the old size records of 10
+/// minutes. They cover its key, its header and the content of three size records. A pack omits the
+/// content of a size record that equals the previous one.
 const PACK_BYTES: f64 = 110.0;
 
-/// Typical size of a bucket with its key, bytes.
+/// The typical bytes of a *bucket* with its key. A bucket is the stored value that keeps only the
+/// sums of the size records of 10 minutes.
 const BUCKET_BYTES: f64 = 150.0;
 
-/// The bytes that are written in some time.
+/// The bytes that a cluster writes to its store during a period, split into the leases and
+/// everything else.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Written {
-    /// Snapshots and deltas.
+    /// The bytes of the encoded snapshots and deltas, without their keys.
     pub records: f64,
-    /// Their keys, size records, heartbeats and the cluster record. 0 for Ignite, whose other data
-    /// is not known.
+    /// The bytes of everything else: the size records, the heartbeats, the cluster record, and the
+    /// keys under which the batches are stored. This is 0 for Ignite, because it is not known what
+    /// Ignite stores besides its batches.
     pub bookkeeping: f64,
 }
 
 impl Written {
-    /// What a cluster with these leases writes in the next 24 hours, if it does not grow and its
-    /// store keeps up with the renewals. `None` if the format can't store the leases.
+    /// Estimates the bytes that a cluster with these leases writes in the next 24 hours, if it gets
+    /// no new tables and its store keeps up with the renewals. Returns `None` if the format can't
+    /// store the leases.
     pub fn in_next_day(
         scenario: &Scenario,
         leases: &LeaseBatch,
@@ -64,9 +77,9 @@ impl Written {
         )
     }
 
-    /// What a cluster with these leases writes from now until `period` has passed, with the
-    /// assumptions of [`in_next_day`](Self::in_next_day). `None` if the format can't store the
-    /// leases.
+    /// Estimates the bytes that a cluster with these leases writes from now until `period` has
+    /// passed, if it gets no new tables and its store keeps up with the renewals. Returns `None` if
+    /// the format can't store the leases.
     pub fn within(
         period: Duration,
         scenario: &Scenario,
@@ -79,29 +92,32 @@ impl Written {
         Some(volume.written(0.0, period.as_secs_f64()))
     }
 
-    /// All bytes, which `leasehold sizes` calls stored.
+    /// All bytes that are written, for leases and for bookkeeping. `leasehold sizes` calls this
+    /// figure "stored".
     pub fn total(self) -> f64 {
         self.records + self.bookkeeping
     }
 }
 
-/// How a cluster gets more tables or zones.
+/// The assumptions about new tables or zones: how many the cluster gets, and how many leases and
+/// bytes each one adds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
-    /// Number of further tables that it has from the start.
+    /// A number of tables that are assumed to be added all at once, today. It is 0 except while
+    /// the forecast tries different values to find out how many tables fit within a limit.
     pub tables_at_once: f64,
-    /// Number of tables that are created in a day.
     pub tables_per_day: f64,
-    /// Mean number of leases of a table.
+    /// The mean number of leases of the present tables, which each new table is assumed to have
+    /// too.
     pub leases_per_table: f64,
-    /// Size of the leases of a new table in a delta, bytes.
+    /// The bytes that the leases of one new table take in a delta.
     pub delta_bytes_per_table: f64,
-    /// The cluster record, which is written whole for each new table.
+    /// The size of the cluster record, which is written again in full for each new table.
     pub cluster_record: ClusterRecordSize,
 }
 
-/// The size of the cluster record with its key, bytes. It grows with its list of versions, until
-/// that list is full.
+/// The size of the cluster record with its key, in bytes. The cluster record contains a list of its
+/// recent versions, so it grows with each change until that list has its maximum length.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ClusterRecordSize {
     now: f64,
@@ -116,7 +132,9 @@ impl ClusterRecordSize {
         let versions = record.limits.record_versions;
         let missing_versions = versions.saturating_sub(record.history.len());
         for _ in 0..versions {
-            // The ids of commands are random, so they have about as many digits as this one.
+            // Each entry in the cluster record's list of versions contains the id of the command
+            // that made the version. Real ids are random 64-bit numbers, so `u64::MAX / 2` has a
+            // typical number of digits.
             record.add_version(u64::MAX / 2, catalog.encoded());
         }
         let now = size(catalog);
@@ -133,8 +151,8 @@ impl ClusterRecordSize {
     }
 }
 
-/// The writes of a cluster in one format and layout. Times are seconds from now, and sizes are
-/// bytes.
+/// Computes how many bytes a cluster writes and keeps with one format and layout. In its methods,
+/// times are seconds from now, and sizes are bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volume<'a> {
     scenario: &'a Scenario,
@@ -142,18 +160,21 @@ pub(super) struct Volume<'a> {
     sizes: &'a BatchSizes,
     rates: WriteRates,
     leases: f64,
-    /// The size of a delta that only renews.
+    /// The size of a delta that renews the leases and changes nothing else. 0 if only snapshots
+    /// are stored.
     delta_bytes: f64,
-    /// The size of the other keys and values in the transaction of a batch. 0 if the model has
-    /// none.
+    /// The bytes that the transaction of a batch writes besides the encoded batch: the keys, the
+    /// size record and the heartbeat. 0 for Ignite.
     pub transaction_bytes: f64,
-    /// The size of the value of a size record.
+    /// The length of one encoded size record, without its key.
     size_record_bytes: f64,
     pub growth: Growth,
 }
 
 impl<'a> Volume<'a> {
-    /// The writes of a cluster that does not grow. `None` if the leases can't be stored as deltas.
+    /// Creates the estimate for a cluster that gets no new tables. To account for new tables, set
+    /// the field `growth` afterwards. Returns `None` if the layout has deltas, but no delta can be
+    /// encoded for these leases.
     pub(super) fn new(
         scenario: &'a Scenario,
         leases: &LeaseBatch,
@@ -178,9 +199,10 @@ impl<'a> Volume<'a> {
             volume.delta_bytes = renewal_delta_bytes(leases)? as f64;
         }
         if volume.has_bookkeeping() {
-            let row = size_record(leases, kind, storage.format, volume.renewal_bytes());
-            volume.transaction_bytes = row.bookkeeping_bytes as f64;
-            volume.size_record_bytes = row.encode().len() as f64;
+            let size_record =
+                typical_size_record(leases, kind, storage.format, volume.renewal_bytes());
+            volume.transaction_bytes = size_record.bookkeeping_bytes as f64;
+            volume.size_record_bytes = size_record.encode().len() as f64;
         }
         Some(volume)
     }
@@ -193,7 +215,7 @@ impl<'a> Volume<'a> {
         ForecastRules::of(self.scenario.model).stores_size_records
     }
 
-    /// The size of the record of a renewal, now.
+    /// The size of the delta or snapshot that a renewal stores today.
     pub(super) fn renewal_bytes(&self) -> f64 {
         if self.has_deltas() {
             self.delta_bytes
@@ -202,22 +224,20 @@ impl<'a> Volume<'a> {
         }
     }
 
-    /// The number of tables that the cluster has at a time, in addition to the present ones.
+    /// How many tables the cluster has `time` seconds from now, in addition to its present ones.
     pub(super) fn added_tables(&self, time: f64) -> f64 {
         self.growth.tables_at_once + (self.growth.tables_per_day * time / DAY_SECONDS).floor()
     }
 
-    /// The number of leases at a time.
     pub(super) fn leases(&self, time: f64) -> f64 {
         self.leases + self.added_tables(time) * self.growth.leases_per_table
     }
 
-    /// The size of a whole batch at a time.
     pub(super) fn snapshot_bytes(&self, time: f64) -> f64 {
         self.sizes.snapshot_bytes(time, self.added_tables(time))
     }
 
-    /// What is written between two times.
+    /// The bytes that are written between `from` and `until`, which are seconds from now.
     pub(super) fn written(&self, from: f64, until: f64) -> Written {
         let step = (until - from) / f64::from(STEPS);
         let mut written = Written::default();
@@ -229,14 +249,17 @@ impl<'a> Volume<'a> {
         written
     }
 
-    /// The writes of the `period` before a time, and the snapshot that they begin with.
+    /// The bytes that the store needs to keep every revision of the `period` seconds before `time`:
+    /// all writes in that period, and the snapshot that precedes them. `time` is in seconds from
+    /// now.
     pub(super) fn history_bytes(&self, time: f64, period: f64) -> f64 {
         let from = (time - period).max(0.0);
         self.written(from, time).total() + self.snapshot_bytes(from)
     }
 
-    /// The most that the store holds at a time: the history just before its next deletion, and the
-    /// sizes of older batches.
+    /// The size of the store `time` seconds from now, assuming that a history compaction is just
+    /// about to run, so that the store is at its largest. It counts the revisions that have not
+    /// been deleted yet, and the packs and buckets that hold the size records of deleted batches.
     pub(super) fn held_bytes(&self, time: f64) -> f64 {
         let cleanup_interval = self.scenario.limits.cleanup_interval.millis() as f64 / 1e3;
         let history = self.history_bytes(time, self.retain() + cleanup_interval);
@@ -245,7 +268,7 @@ impl<'a> Volume<'a> {
         }
         let packed = (time.min(self.retain_sizes()) - self.retain()).max(0.0);
         let merged = (time - self.retain_sizes()).max(0.0);
-        let sizes = packed * self.packs_per_day() + merged * PACKS_PER_DAY * BUCKET_BYTES;
+        let sizes = packed * self.pack_bytes_per_day() + merged * PACKS_PER_DAY * BUCKET_BYTES;
         history + sizes / DAY_SECONDS
     }
 
@@ -263,10 +286,12 @@ impl<'a> Volume<'a> {
         if !self.has_deltas() {
             return self.rates.batches * snapshot_bytes;
         }
-        // Each new lease is in two deltas: it is granted, and then published.
+        // Each new lease appears in two deltas: once when it is granted, and again when it is
+        // stored as accepted.
         let changed_tables = 2.0 * self.growth.tables_per_day;
-        // The driver writes a snapshot if there are too many deltas, or if they have changed more
-        // leases than there are.
+        // The driver writes a snapshot after `snapshot_every` deltas, or when the deltas since the
+        // last snapshot have changed more leases than the batch has. `by_number` and `by_changes`
+        // are the snapshots per day that each of these two rules causes.
         let by_number = self.rates.distinct_batches / f64::from(self.storage.snapshot_every);
         let by_changes = changed_tables * self.growth.leases_per_table / self.leases(time).max(1.0);
         let snapshots = by_number.max(by_changes).min(self.rates.batches);
@@ -285,7 +310,7 @@ impl<'a> Volume<'a> {
             + rates.heartbeats * HEARTBEAT_BYTES as f64
             + rates.cluster_records * self.growth.cluster_record.after(versions);
         if time > self.retain() {
-            bytes += self.packs_per_day();
+            bytes += self.pack_bytes_per_day();
         }
         if time > self.retain_sizes() {
             bytes += PACKS_PER_DAY * BUCKET_BYTES;
@@ -293,17 +318,19 @@ impl<'a> Volume<'a> {
         bytes
     }
 
-    /// The size of the packs of a day. A pack has the value of a size record only if it differs
-    /// from the one before.
-    fn packs_per_day(&self) -> f64 {
+    /// The bytes that the size records of one day take once they are old, and have been combined
+    /// into one stored value (a *pack*) for each 10 minutes. A pack has the time and the revision
+    /// of every size record, but its content only if that differs from the previous one.
+    fn pack_bytes_per_day(&self) -> f64 {
         PACKS_PER_DAY * PACK_BYTES
-            + self.rates.batches * PACKED_ROW_BYTES
+            + self.rates.batches * PACKED_SIZE_RECORD_BYTES
             + self.rates.distinct_batches * self.size_record_bytes
     }
 }
 
-/// The size record of a renewal.
-fn size_record(
+/// Builds a size record like the one that is stored with a renewal, so that its own size can be
+/// measured.
+fn typical_size_record(
     leases: &LeaseBatch,
     kind: RecordKind,
     format: Format,
@@ -314,7 +341,7 @@ fn size_record(
         ..WriteCause::default()
     };
     let naive_bytes = naive_size(leases) as u64;
-    let mut row = SizeRecord::new(
+    let mut size_record = SizeRecord::new(
         HybridTimestamp::MIN,
         cause,
         (kind, format),
@@ -322,10 +349,11 @@ fn size_record(
         record_bytes as u64,
         naive_bytes,
     );
-    // Only the number of digits of these sizes matters.
+    // A size record also says how large the batch would be in other formats. Rough guesses are
+    // enough here, because only their number of digits affects the length of the size record.
     let mut formats = ComparedFormats::default();
     formats.compact.bytes = Some(naive_bytes / 25);
     formats.columnar.bytes = Some(naive_bytes / 500);
-    row.set_formats(formats);
-    row
+    size_record.set_formats(formats);
+    size_record
 }

@@ -1,4 +1,8 @@
-//! [`WriteRates`]: how often a cluster without failures writes to its store.
+//! Estimates how often a cluster without failures writes to its store. `volume.rs` multiplies these
+//! [`WriteRates`] by the sizes of the writes.
+//!
+//! The rates of a cluster that only renews follow from its timings. The additional writes for new
+//! tables are counted in a short simulation.
 
 use std::time::Duration;
 
@@ -14,30 +18,32 @@ use crate::plan::rules::ForecastRules;
 use crate::plan::trial::Trial;
 use crate::{Observer, SimulationError};
 
-/// Seconds of a day.
 pub(super) const DAY_SECONDS: f64 = 86_400.0;
 
-/// Simulated tables are at most this many renewals apart. The half stands for a table that is
-/// created at any moment between two renewals.
+/// The writes that new tables cause are counted in a simulation. To keep it short, at most this
+/// many renewal intervals pass between two of its new tables, even if the real cluster grows more
+/// slowly. The value is not a whole number, so that the tables are not all created at the same
+/// point between two renewals.
 const MAX_RENEWALS_PER_TABLE: f64 = 12.5;
 
-/// A simulation of growth creates at least this many tables.
+/// The simulation that counts the writes for new tables creates at least this many tables.
 const MIN_CREATED_TABLES: u64 = 8;
 
-/// A simulation of growth lasts at least this many ticks.
+/// The simulation that counts the writes for new tables lasts at least this many ticks.
 const MIN_TICKS: u32 = 60;
 
-/// Numbers of writes per day.
+/// How many writes of each kind the driver makes per day.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct WriteRates {
-    /// All batches.
+    /// The number of stored batches, including those in `distinct_batches`.
     pub batches: f64,
-    /// The batches that change a lease, and the first renewal after them. As deltas, they don't
-    /// replace the previous delta.
+    /// The number of batches that are stored as an additional delta. These are the batches that
+    /// change a lease, and the first plain renewal after such a batch. Any further renewal only
+    /// overwrites the delta of the previous renewal.
     pub distinct_batches: f64,
-    /// The heartbeats that are not part of a batch.
+    /// The number of heartbeats that are written on their own, between two batches.
     pub heartbeats: f64,
-    /// New versions of the cluster record.
+    /// The number of writes of the cluster record, which changes when a table is created.
     pub cluster_records: f64,
 }
 
@@ -65,15 +71,17 @@ impl WriteRates {
     /// The rates of a cluster that does not grow. `hour` is the result of [`Trial::simulate_hour`].
     pub(super) fn of_hour(trial: &Trial, hour: &RunMetrics) -> Self {
         let mut rates = Self::of_timings(&trial.scenario);
-        // The simulated hour can end before its last renewal is stored.
+        // If the store is too slow for all renewals, the simulated hour has fewer batches than the
+        // timings predict, so use the simulated number. A shortfall of a single batch is ignored,
+        // because the hour can end just before its last renewal is stored.
         if 24.0 * ((hour.batches + 1) as f64) < rates.batches {
             rates.batches = 24.0 * hour.batches as f64;
         }
         rates
     }
 
-    /// The rates if the cluster gets new tables at regular intervals. `self` are its rates without
-    /// them.
+    /// Returns the rates of a cluster that gets new tables at regular intervals, by counting the
+    /// writes in a simulation that creates some tables. `self` has the rates without new tables.
     pub(super) fn with_growth(
         self,
         trial: &Trial,
@@ -99,7 +107,9 @@ impl WriteRates {
         let mut counter = WriteCounter::default();
         simulation.run_for(simulated.times(tables), &mut counter)?;
 
-        // For the rest of the time between two tables, the cluster writes as if it did not grow.
+        // If the real cluster creates tables rarely, the simulation has shortened the pauses
+        // between them. `quiet_share` is the fraction of the real time that was cut out in this
+        // way. In that time, the cluster writes at the rates of a cluster that does not grow.
         let quiet_share = 1.0 - simulated.micros() as f64 / spacing_us;
         let per_day =
             |count: f64, quiet: f64| count / tables as f64 * tables_per_day + quiet_share * quiet;
@@ -113,10 +123,12 @@ impl WriteRates {
     }
 }
 
-/// An observer that counts the writes of a simulation.
+/// An observer that sorts each new revision of the simulated store into one of the kinds in
+/// [`WriteRates`], and counts it.
 #[derive(Default)]
 struct WriteCounter {
-    /// Totals, not rates per day.
+    /// The number of writes of each kind so far. Although the type is `WriteRates`, these are
+    /// totals and not rates per day.
     counts: WriteRates,
     has_last_batch_changed: bool,
 }
@@ -128,7 +140,8 @@ impl Observer for WriteCounter {
             entries.find(|entry| entry.key.starts_with(prefix))
         };
         if let Some(entry) = written(SIZE_PREFIX) {
-            let has_changed = SizeRecord::from_entry(entry).is_ok_and(|row| row.changed > 0);
+            let has_changed =
+                SizeRecord::from_entry(entry).is_ok_and(|size_record| size_record.changed > 0);
             self.counts.batches += 1.0;
             if has_changed || self.has_last_batch_changed {
                 self.counts.distinct_batches += 1.0;

@@ -1,4 +1,5 @@
-//! [`Bar`]: a period in one lane of a chart. [`Bars`] collects them.
+//! The bars of a chart. A [`Bar`] is a period on the timeline of a run, such as a fault or a lease.
+//! [`Bars`] collects the finished ones, and limits their total size.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,59 +7,69 @@ use std::time::Duration;
 use leasehold_format::model::time::as_micros;
 use serde::Serialize;
 
-/// Maximum size of the bars of a chart, in JSON.
+/// The maximum number of bytes that all bars of a chart may take in JSON.
 const MAX_BYTES: usize = 2_000_000;
 
-/// Size of a bar in JSON without its texts, at most.
+/// An upper bound for the bytes of one bar in JSON, not counting its fields `process` and `text`.
 const BAR_BYTES: usize = 110;
 
-/// A period in which something holds. Times are in true time since the start of the run.
+/// A period on the timeline of a run, such as a fault, an outage or a lease. Times count from the
+/// start of the run, on the simulator's true clock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Bar {
-    /// What the bar shows.
+    /// The kind of period, which determines where and how the bar is drawn.
     pub kind: BarKind,
-    /// The name of its process. Empty for an operation or an outage.
+    /// The name of the process to which the bar belongs. Empty for an operation or an outage.
     pub process: String,
-    /// Its start.
+    /// When the period begins, counted from the start of the run.
     #[serde(with = "as_micros")]
     pub from: Duration,
-    /// Its end. For a lease or a guard, that can be after the end of the run.
+    /// When the period ends. For a lease or a guard, this can be after the end of the run.
     #[serde(with = "as_micros")]
     pub to: Duration,
-    /// Its description.
+    /// The label for the reader of the chart, such as "standby" or "3 partitions interrupted".
     pub text: String,
-    /// The end of an outage's budget. `None` for other bars, and while faults leave no way to
-    /// serve.
+    /// For an outage, the time by which the checker requires it to end. If no fault explains the
+    /// outage, this is the time at which it began. `None` for other kinds of bar, and for an
+    /// outage that is allowed to go on because the partition has no working driver, store or
+    /// replica.
     #[serde(skip_serializing_if = "Option::is_none", with = "as_micros")]
     pub budget: Option<Duration>,
 }
 
-/// What a [`Bar`] shows.
+/// The kinds of period that a [`Bar`] can show. The *selected partition* is the one that the
+/// chart's filter names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BarKind {
-    /// An operation of the scenario.
+    /// An operation that the scenario has executed, such as the injection of a fault, or the end of
+    /// all faults at `heal`.
     Operation,
-    /// The role or the state of a process.
+    /// A period in which a process has one role or state, such as "active", "standby" or "down".
     Role,
-    /// The injected faults that act on a process.
+    /// A period in which injected faults act on a process. A new bar begins whenever one of these
+    /// faults starts or ends.
     Fault,
-    /// Partitions that have lost their server at about the same time.
+    /// The common outage of all partitions that have stopped being served at about the same time.
     Outage,
-    /// An outage of the chart's group.
+    /// An outage of the one partition that the chart's filter selects.
     GroupOutage,
-    /// A stored lease of the group that is not accepted yet.
+    /// A lease that is stored but not accepted yet. It is shown only for the partition that the
+    /// chart's filter selects.
     Offer,
-    /// An accepted lease of the group, from when it was stored until its expiration.
+    /// An accepted lease of the selected partition, from when it was stored as accepted until its
+    /// expiration.
     Lease,
-    /// The guards that a node has given for the group with one token, until the last of them ends.
+    /// The period in which a node has given out guards with one fencing token for the selected
+    /// partition. It lasts until the last of these guards ends.
     Guard,
 }
 
-/// The bars that have ended. If they are too many, the oldest are dropped.
+/// Collects the finished bars of a chart. When they exceed [`MAX_BYTES`], the oldest are dropped.
 #[derive(Debug)]
 pub(super) struct Bars {
-    /// Only bars that overlap this time are kept.
+    /// The start of the time range that the user wants to see. Only bars that overlap the range
+    /// from `from` to `until` are kept.
     from: Duration,
     until: Option<Duration>,
     bars: VecDeque<Bar>,
@@ -67,7 +78,7 @@ pub(super) struct Bars {
 }
 
 impl Bar {
-    /// A bar without length.
+    /// Creates a bar that begins and ends at `at`. The caller can extend it by setting `to`.
     pub(super) fn new(kind: BarKind, process: String, at: Duration, text: String) -> Self {
         Self {
             kind,
@@ -109,7 +120,8 @@ impl Bars {
         }
     }
 
-    /// The latest end of a dropped bar.
+    /// The time from which the chart is complete. Old bars are dropped when the chart gets too
+    /// large, and this is the latest end of any dropped bar. Zero if none was dropped.
     pub(super) fn complete_from(&self) -> Duration {
         self.complete_from
     }

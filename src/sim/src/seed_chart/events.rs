@@ -1,12 +1,14 @@
-//! [`EventLines`]: as many lines of a transcript as fit into a page.
+//! Limits the event log that is shown with a chart. A long run has more lines than a web page can
+//! hold, so [`EventLines`] keeps the most interesting ones: the end of the run, and the lines that
+//! closely follow a fault or an outage.
 
 use std::time::Duration;
 
-/// Maximum size of the lines of a chart.
+/// The maximum number of bytes that all event lines of a chart may take.
 const MAX_BYTES: usize = 2_000_000;
 
-/// Number of the last lines that are kept before all others. They lead to the violation, if there
-/// is one.
+/// When the event log is too long, its last lines, up to this many, are dropped only after all
+/// others. A run ends at its first violation, so these lines show what has led to it.
 const LAST_LINES: usize = 2_000;
 
 #[derive(Debug, Default)]
@@ -23,8 +25,10 @@ struct Line {
 }
 
 impl EventLines {
-    /// Adds a line. `quiet_for` is the time since the last fault or outage: the longer, the earlier
-    /// the line is left out.
+    /// Adds a line to the event log. `quiet_for` is how long before this line the scenario last
+    /// executed an operation, such as a fault, or a partition was last unserved. If the log gets
+    /// too large, the lines with the longest `quiet_for` are dropped first, because they are the
+    /// least likely to explain a failure.
     pub(super) fn push(&mut self, text: &str, quiet_for: Duration) {
         let text = text.trim_start().to_owned();
         self.bytes += text.len();
@@ -34,7 +38,7 @@ impl EventLines {
         }
     }
 
-    /// The kept lines, and the number of the others.
+    /// Returns the lines that fit within the size limit, and the number of lines that were dropped.
     pub(super) fn finish(mut self) -> (Vec<String>, u64) {
         self.shorten();
         (
@@ -44,9 +48,9 @@ impl EventLines {
     }
 
     fn shorten(&mut self) {
-        let earlier = self.lines.len().saturating_sub(LAST_LINES);
+        let before_last_lines = self.lines.len().saturating_sub(LAST_LINES);
         let mut by_removal: Vec<_> = self.lines.iter_mut().collect();
-        by_removal[..earlier].sort_by_key(|line| std::cmp::Reverse(line.quiet_for));
+        by_removal[..before_last_lines].sort_by_key(|line| std::cmp::Reverse(line.quiet_for));
         for line in by_removal {
             if self.bytes <= MAX_BYTES {
                 break;

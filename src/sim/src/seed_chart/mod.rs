@@ -1,6 +1,11 @@
-//! [`SeedChart`]: one run as bars and events on a time axis. `check --html` draws it.
+//! Records one simulated run as a timeline, which `check --html` draws for a person who wants to
+//! see why a seed has failed.
 //!
-//! A chart has a bounded size, however long the run is. It keeps the latest bars, and the events
+//! A [`SeedChart`] has *bars* and lines of text. A bar is a period, such as a fault, an outage or a
+//! lease, and is drawn in a horizontal *lane* of the chart. The lines come from the transcript, the
+//! readable log of the run's events.
+//!
+//! The size of a chart is bounded, however long the run is. It keeps the latest bars, and the lines
 //! that follow faults and outages most closely.
 
 mod bars;
@@ -23,28 +28,34 @@ use crate::seed_chart::events::EventLines;
 use crate::seed_chart::recorder::ChartRecorder;
 use crate::transcript::{Filter, Transcript};
 
-/// What happened in one run. Times are in true time since its start.
+/// The data for the timeline of one run. All times count from the start of the run, on the
+/// simulator's true clock and not on the clock of any process.
 #[derive(Debug, Serialize)]
 pub struct SeedChart {
-    /// The end of the run. A violation ends it.
+    /// When the run ended. That is earlier than planned if an invariant was violated.
     #[serde(with = "as_micros")]
     pub end: Duration,
     /// The names of the store, the drivers and the nodes.
     pub processes: Vec<String>,
-    /// The bars, ascending by their start.
+    /// The periods to draw, such as faults, outages and leases, sorted by their start.
     pub bars: Vec<Bar>,
-    /// Bars that end before this time may be left out.
+    /// If a run has too many bars, the oldest are dropped. No bar that ends after this time was
+    /// dropped. It is zero if the chart has all bars.
     #[serde(with = "as_micros")]
     pub bars_complete_from: Duration,
-    /// Lines of the transcript, in their order.
+    /// The events of the run as lines of text, in the order in which they happened.
     pub events: Vec<String>,
-    /// Number of lines that the filter selects, but that are left out.
+    /// The number of lines that the user's filter selects, but that were left out of `events` to
+    /// limit the size of the chart.
     pub omitted_events: u64,
 }
 
 impl SeedChart {
-    /// Runs a scenario as [`run`](crate::campaign::run) does. `filter` selects the events, and the
-    /// group whose leases and guards the chart has. Returns `None` if `stop` has ended the run.
+    /// Runs a scenario as [`run`](crate::campaign::run) does, and records its chart. Returns `None`
+    /// if `stop` has ended the run.
+    ///
+    /// `filter` selects the events to keep. If it names a partition, the chart also shows the
+    /// leases and guards of that partition.
     ///
     /// # Errors
     /// If the store can't be created.

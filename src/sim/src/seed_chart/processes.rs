@@ -1,4 +1,6 @@
-//! The role of each process and the faults that act on it, in words.
+//! Describes the present state of each simulated process in a few words: its role, such as
+//! "standby", and the faults that act on it, such as "cut off from store". The recorder uses these
+//! texts as the labels of bars, and begins a new bar whenever a text changes.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +12,12 @@ use crate::cluster::Cluster;
 use crate::cluster::network::FaultKind;
 use crate::cluster::process::ProcessClock;
 
-/// A fault of more links than this has their number instead of their names.
+/// The label of a network fault names the processes at the other end of the affected links, as in
+/// "cut off from driver1, driver2". If there are more than this many, it gives only their number.
 const MAX_NAMED_PEERS: usize = 3;
 
-/// The store, the drivers and the nodes.
+/// Lists all processes in the order in which the chart shows them: the store, the drivers, and then
+/// the nodes.
 pub(super) fn all(cluster: &Cluster) -> impl Iterator<Item = Process> + use<> {
     let drivers = (0..cluster.drivers().len()).map(Process::Driver);
     [Process::Store]
@@ -57,7 +61,8 @@ pub(super) fn role(cluster: &Cluster, process: Process) -> &'static str {
     }
 }
 
-/// The faults that act on a process. The text is empty if there are none.
+/// Describes the faults that act on a process at present, separated by semicolons. The text is
+/// empty if there are none.
 pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
     let now = cluster.now();
     let max_skew = cluster.scenario().timings.max_skew;
@@ -109,8 +114,11 @@ pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
     texts.join("; ")
 }
 
-/// The peers of a process, by the faults of its links to them. Each link appears in one lane: that
-/// of its node, or else that of its driver.
+/// For each kind of network fault, such as "cut off from", lists the processes to which `process`
+/// has a link with that fault.
+///
+/// A link is reported for only one of its two ends, so that the chart does not show it twice. That
+/// end is the node, or the driver for a link between a driver and the store.
 fn link_faults(cluster: &Cluster, process: Process) -> BTreeMap<&'static str, Vec<Process>> {
     let is_peer = |peer: &Process| match (process, peer) {
         (Process::Driver(_), Process::Store) | (Process::Node(_), Process::Driver(_)) => true,

@@ -1,4 +1,8 @@
-//! [`ChartRecorder`]: turns the events of a run into bars.
+//! [`ChartRecorder`] observes a simulated run, and turns its events into the bars of a chart.
+//!
+//! It keeps each bar open until the role, fault, lease, guard or outage that the bar shows has
+//! ended, and then hands it to [`Bars`]. Leases and guards are recorded only for the one partition
+//! that the filter selects.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,48 +29,65 @@ use crate::seed_chart::bars::{Bar, BarKind, Bars};
 use crate::seed_chart::processes;
 use crate::transcript::{Filter, Transcript, format_time};
 
-/// Partitions that lose their server within this time, and in the same way, share a bar.
-const SAME_OUTAGE: Duration = Duration::from_millis(100);
+/// The outages of several partitions are drawn as one bar if they begin within this time of each
+/// other, and have the same label, such as "interrupted" or "moving as planned".
+const SAME_OUTAGE_WITHIN: Duration = Duration::from_millis(100);
 
 pub(super) struct ChartRecorder<'a> {
+    /// The partition that the user's filter selects. Only its leases and guards are recorded.
+    /// `None` if the filter names no partition.
     group: Option<GroupId>,
     transcript: Transcript<'a>,
-    /// The time since the last operation or outage, for the receiver of the transcript.
+    /// The time since the scenario last executed an operation, or a partition was last unserved.
+    /// The closure that collects the lines of `transcript` stores this value with each line. If
+    /// the log gets too large, the lines with the highest values are dropped first.
     quiet_for: &'a Cell<Duration>,
     quiet_since: ClusterTime,
     bars: Bars,
-    /// The present role and faults of each process, in the order of [`processes::all`].
+    /// Two open bars for each process, in the order of [`processes::all`]: one for its present
+    /// role, and one for the faults that act on it.
     lanes: Vec<[Bar; 2]>,
-    /// Whether the current event may have changed a role or a fault.
-    may_lanes_change: bool,
-    /// Number of processes that were paused when the lanes were last updated.
+    /// Whether the current event may have changed the role or the faults of a process, so that
+    /// `lanes` must be updated.
+    lanes_may_have_changed: bool,
+    /// The number of processes that were paused when `lanes` was last updated.
     paused: usize,
-    is_sample: bool,
-    /// The stored lease of the group, and its start.
+    /// Whether the current event is `Event::SafeTime`, the simulator's periodic housekeeping. The
+    /// recorder uses that event as a timer for updating `lasting`.
+    is_safe_time_event: bool,
+    /// The start timestamp of the selected partition's stored lease, and the open bar for that
+    /// lease.
     lease: Option<(HybridTimestamp, Bar)>,
-    /// By how much the clock of the last writer was ahead of true time. The expiration of a lease
-    /// is on that clock.
+    /// How far the clock of the driver that last wrote a batch was ahead of true time. Expirations
+    /// are on that driver's clock, so this is subtracted from them before they are drawn.
     writer_ahead: SignedDuration,
-    /// The latest guards of each node.
+    /// For each node, by its index, the open bar for the guards that it has given out for the
+    /// selected partition.
     guards: BTreeMap<usize, GuardBar>,
-    /// The outages that the current event has ended.
+    /// The outages of single partitions that the current event has ended. `after_checks` turns
+    /// them into bars.
     just_ended: Vec<GroupOutage>,
-    /// The ended outages that further partitions may join.
+    /// The bars of outages that have ended, but are not handed to `bars` yet. Other partitions
+    /// became unserved at about the same time and still are, and will be counted in the same bar
+    /// when their outage ends.
     ended: Vec<OutageBar>,
-    /// The outages that lasted at the last periodic event, or at the violation.
+    /// The bars of the outages that were still going on when the recorder last looked. It looks at
+    /// each `Event::SafeTime`, when an outage ends, and at a violation.
     lasting: Vec<OutageBar>,
 }
 
 struct GuardBar {
     last: Guard,
-    /// A long request keeps a guard until this time, also after Done.
+    /// The time until which requests that have already begun keep using their guards. The bar
+    /// lasts at least that long, even if the node sends its Done message for the lease earlier.
     kept_until: Duration,
     bar: Bar,
 }
 
 struct OutageBar {
     partitions: u64,
-    /// Its text is only the reason so far.
+    /// The bar. So far its text is only the kind of outage, such as "interrupted". `into_bar` puts
+    /// the number of partitions before it.
     bar: Bar,
 }
 
@@ -83,9 +104,9 @@ impl<'a> ChartRecorder<'a> {
             quiet_since: ClusterTime::ZERO,
             bars: Bars::new(filter.from, filter.until),
             lanes: Vec::new(),
-            may_lanes_change: true,
+            lanes_may_have_changed: true,
             paused: 0,
-            is_sample: false,
+            is_safe_time_event: false,
             lease: None,
             writer_ahead: SignedDuration::ZERO,
             guards: BTreeMap::new(),
@@ -95,7 +116,8 @@ impl<'a> ChartRecorder<'a> {
         }
     }
 
-    /// Ends all bars. Returns them with the names of the processes.
+    /// Closes the bars that are still open at `end`, the end of the run. Returns the names of the
+    /// processes, and all bars.
     pub(super) fn finish(mut self, end: Duration) -> (Vec<String>, Bars) {
         self.end_lease(end);
         let names = self
@@ -168,7 +190,9 @@ impl<'a> ChartRecorder<'a> {
         self.bars.push(bar);
     }
 
-    /// An accepted lease lasts until its expiration, also if the store has replaced it earlier.
+    /// Closes the bar of the selected partition's stored lease. The bar of an offer ends at `now`.
+    /// The bar of an accepted lease ends at its expiration, even if the lease was replaced in the
+    /// store before that.
     fn end_lease(&mut self, now: Duration) {
         if let Some((_, mut bar)) = self.lease.take() {
             if bar.kind == BarKind::Offer {
@@ -204,7 +228,8 @@ impl<'a> ChartRecorder<'a> {
         known
     }
 
-    /// Records the guards of requests that end at their deadline, or at `end` if that is earlier.
+    /// Records that running requests on a node keep their guards until the deadline of each guard,
+    /// or until `end` if that is earlier. Only the guard of the selected partition is recorded.
     fn keep_guards(
         &mut self,
         cluster: &Cluster,
@@ -225,8 +250,8 @@ impl<'a> ChartRecorder<'a> {
 
 impl Observer for ChartRecorder<'_> {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        self.is_sample = matches!(event, Event::SafeTime);
-        self.may_lanes_change |= matches!(
+        self.is_safe_time_event = matches!(event, Event::SafeTime);
+        self.lanes_may_have_changed |= matches!(
             event,
             Event::SafeTime | Event::FaultExpired | Event::StoreUp | Event::NodeLeaves { .. }
         );
@@ -300,7 +325,7 @@ impl Observer for ChartRecorder<'_> {
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.transcript.on_cluster_event(cluster, event);
-        self.may_lanes_change |= !matches!(event, ClusterEvent::LeasesApplied(..));
+        self.lanes_may_have_changed |= !matches!(event, ClusterEvent::LeasesApplied(..));
         let now = elapsed(cluster, cluster.now());
         match event {
             ClusterEvent::OperationExecuted(operation)
@@ -332,8 +357,9 @@ impl Observer for ChartRecorder<'_> {
             ClusterEvent::TimedRequests(node, guards) => {
                 self.keep_guards(cluster, *node, guards, None);
             }
-            // As for the checker, a guard ends with its node, and with a Done unless a request
-            // keeps it.
+            // The bar of a guard must end when the checker considers the guard ended. That is when
+            // its node goes down (this arm), or when the node sends Done for the lease and no
+            // running request uses the guard any more (the next arm).
             ClusterEvent::NodeDown(name) => {
                 if let Some(known) = cluster
                     .node(name)
@@ -372,13 +398,14 @@ impl CheckObserver for ChartRecorder<'_> {
     }
 
     fn after_checks(&mut self, cluster: &Cluster, checker: &Checker) {
-        // The end of a pause is no event of its own.
+        // No event announces that a paused process has resumed, so detect that by counting the
+        // paused processes.
         let paused = processes::count_paused(cluster);
-        if std::mem::take(&mut self.may_lanes_change) || paused != self.paused {
+        if std::mem::take(&mut self.lanes_may_have_changed) || paused != self.paused {
             self.paused = paused;
             self.update_lanes(cluster);
         }
-        if !std::mem::take(&mut self.is_sample)
+        if !std::mem::take(&mut self.is_safe_time_event)
             && self.just_ended.is_empty()
             && checker.violation().is_none()
         {
@@ -394,7 +421,7 @@ impl CheckObserver for ChartRecorder<'_> {
         let is_complete = |ended: &mut OutageBar| {
             self.lasting
                 .iter()
-                .all(|lasting| lasting.bar.from.abs_diff(ended.bar.from) > SAME_OUTAGE)
+                .all(|lasting| lasting.bar.from.abs_diff(ended.bar.from) > SAME_OUTAGE_WITHIN)
         };
         for outage in self.ended.extract_if(.., is_complete) {
             self.bars.push(outage.into_bar());
@@ -415,8 +442,12 @@ impl OutageBar {
     }
 }
 
-/// Adds an outage that has lasted until now. A shared bar has the budget of the partition that has
-/// waited longest.
+/// Adds the outage of one partition, from its start until now, to `bars`. If a bar with about the
+/// same start and the same label exists, the partition is counted in that bar. Such a shared bar
+/// shows the budget of the partition whose outage ended last.
+///
+/// If the partition is `chart_group`, the one that the user's filter selects, it also gets a bar of
+/// its own.
 fn add_outage(
     bars: &mut Vec<OutageBar>,
     cluster: &Cluster,
@@ -446,7 +477,7 @@ fn add_outage(
     };
     let is_same = |known: &&mut OutageBar| {
         known.bar.kind == BarKind::Outage
-            && known.bar.from.abs_diff(from) <= SAME_OUTAGE
+            && known.bar.from.abs_diff(from) <= SAME_OUTAGE_WITHIN
             && known.bar.text == reason
     };
     match bars.iter_mut().find(is_same) {

@@ -1,4 +1,5 @@
-//! Load balancing moves leases away from overloaded nodes.
+//! Tests that balancing by load moves leases away from overloaded nodes, and that it moves none
+//! when it is turned off or the store is slow.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +18,10 @@ use crate::recorded_run::run_with;
 
 #[derive(Default)]
 struct LoadLog {
-    /// The load of each node, by the second at which a window ended.
+    /// The nodes report their load in time windows. For each second of the run in which a window
+    /// ended, this has the total load of each node in that window.
     windows: BTreeMap<u64, Vec<u64>>,
-    /// The number of elections of each group after the first 20 s.
+    /// How often each partition got a new accepted lease after the first 20 s.
     moves: BTreeMap<GroupId, u32>,
 }
 
@@ -43,8 +45,8 @@ impl Observer for LoadLog {
 }
 
 impl LoadLog {
-    /// The highest load of a node divided by the average, for each window that ended in these
-    /// seconds.
+    /// For each window of load reports that ended between the seconds `from` and `to`, the load of
+    /// the busiest node divided by the mean load of all nodes.
     fn imbalance(&self, from: u64, to: u64) -> Vec<f64> {
         let windows = self.windows.range(from..to).map(|(_, loads)| {
             let max = *loads.iter().max().unwrap() as f64;

@@ -1,5 +1,9 @@
-//! Campaigns: many seeds of `sims/swarm.toml` with random faults. `LEASEHOLD_TEST_SEEDS=1000 cargo
-//! test --test cluster campaign -- --ignored` runs more seeds. To run many, use `leasehold check`.
+//! Tests that run *campaigns*: one scenario with many seeds, such as `sims/swarm.toml`, in which
+//! each seed draws its own faults. They also replay the saved scenarios in `tests/data/checker` and
+//! `tests/data/found`.
+//!
+//! `LEASEHOLD_TEST_SEEDS=1000 cargo test --test cluster campaign -- --ignored` runs more seeds. To
+//! run very many, use `leasehold check`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,7 +25,7 @@ fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> CampaignSummary
     run_seeds(scenario, 0..seeds, jobs)
 }
 
-/// Runs the seeds at these offsets from the seed of the scenario.
+/// Runs a scenario once for each offset, with the seed from its file plus that offset.
 fn run_from_own_seed(scenario: &Scenario, offsets: &Range<u64>) -> CampaignSummary {
     run_seeds(
         scenario,
@@ -53,8 +57,10 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
         summary.elapsed >= Duration::from_secs(seeds * 180),
         "three minutes each"
     );
-    // A disturbance that keeps repeating may interrupt at any time, so only the check of liveness
-    // judges such a seed.
+    // The checker tolerates interruptions for a while after each fault. `demanded` is the remaining
+    // time, in which it would report any interruption. That must be at least 69 % of the total, or
+    // the availability check would prove little. Seeds with an endlessly repeating fault are left
+    // out, because the checker can tolerate interruptions throughout such a run.
     let mut time = summary.partition_time;
     let repeats = |operation: &Operation| {
         operation.every.is_some()
@@ -69,8 +75,10 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
-/// With this seed, the damage hits one of the older rows. `damaged-size-record.toml` damages the
-/// last one.
+/// The driver's next write succeeds only if the latest size record is unchanged, so damage to that
+/// one can delay a renewal. Damage to an older size record can't, so the checker must not tolerate
+/// any interruption after it. With the seed of this test, the damage hits an older size record. The
+/// scenario `damaged-size-record` covers the latest one.
 #[test]
 fn damage_of_an_older_size_record_excuses_no_interruption() {
     let scenario = Scenario::parse(
@@ -86,7 +94,9 @@ fn damage_of_an_older_size_record_excuses_no_interruption() {
     assert_eq!(time.demanded, time.total);
 }
 
-/// Zones and three drivers; two nodes with one driver and long leases; many groups.
+/// The settings of three clusters that differ from the default: one with distribution zones and
+/// three drivers, one with two nodes, a single driver and long leases, and one with many
+/// partitions.
 const CLUSTERS: [&str; 3] = [
     "tables = 3\npartitions = 4\nzones = 2\nzone_partitions = 3\nnodes = 5\ndrivers = 3",
     "tables = 2\npartitions = 3\nnodes = 2\nreplicas = 2\n[timings]\nlease-interval = '20s'\n\
@@ -188,15 +198,17 @@ fn faults_that_seeds_have_found_stay_mended() {
     assert_found_faults_stay_mended(0..1);
 }
 
-/// Any change of the messages shifts the delays that a seed draws, so the seed of a file may no
-/// longer reach its fault.
+/// Any change to the protocol's messages shifts the random delays of a run, so the seed that is
+/// saved in a file may stop reproducing its bug. Trying further seeds makes it more likely that one
+/// still does.
 #[test]
 #[ignore = "slow"]
 fn faults_that_seeds_have_found_stay_mended_with_the_next_seeds() {
     assert_found_faults_stay_mended(1..5);
 }
 
-/// Each file is the shortened schedule of a seed that once violated an invariant.
+/// Asserts that no scenario in `tests/data/found` violates an invariant. Each of these files has
+/// the faults of a seed that once exposed a bug. `offsets` are added to the seed in the file.
 fn assert_found_faults_stay_mended(offsets: Range<u64>) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/found");
     let mut failed = Vec::new();
@@ -223,7 +235,10 @@ fn read_sources(folder: &Path, text: &mut String) {
     }
 }
 
-/// A saved seed can stop reaching its fault. CONTRIBUTING.md describes the first line of its file.
+/// Each scenario in `tests/data/found` once exposed a bug, but can silently stop doing so when a
+/// change to the code shifts the random delays. So if the bug was in the protocol, a test or an
+/// injected bug must cover it too. The first line of the file names it, as in `# Fault of the
+/// protocol: NAME`, and this test checks that the name exists.
 #[test]
 fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -254,7 +269,10 @@ fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
     assert!(invalid.is_empty(), "{invalid:#?}");
 }
 
-/// Without the rule for repeated gaps in the driver's `wait_monitor.rs`, seed 5 exceeds its budget.
+/// The active driver loses most replies of the store, so it has one acknowledgement gap after
+/// another, and holds back new leases after each. The driver must notice this pattern (in
+/// `wait_monitor.rs`) and report a slow store, so that the standby takes over. Otherwise an outage
+/// exceeds its budget with some seeds.
 #[test]
 fn driver_that_loses_most_replies_is_replaced_in_time() {
     let scenario = Scenario::parse(include_str!("../data/checker/most-replies-lost.toml")).unwrap();

@@ -1,4 +1,5 @@
-//! Damage of each value that a cluster stores.
+//! Damages one stored value of each kind, and tests that `verify` reports the damage and that a
+//! driver can still read the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use leasehold_metastorage::store::{CrashableStore, Metastorage, Range, Transacti
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 
-/// A new kind of key is tested as soon as this scenario writes it.
+/// A run that writes every kind of key that a cluster stores. The test damages one value of each
+/// kind that it finds afterwards, so a new kind of key is covered if this scenario writes it.
 const SCENARIO: &str = "cluster = { tables = 2, partitions = 5, drivers = 2 }
     store = { format = 'columnar', retain = '10s', retain-sizes = '10s' }
     operation = [

@@ -1,5 +1,8 @@
-//! The model `ignite-3`, compared with times that were measured on the placement driver of Apache
-//! Ignite 3.1.0.
+//! Tests that the model `ignite-3` behaves like the real placement driver of Apache Ignite 3.1.0.
+//!
+//! `tests/data/ignite/measured.json` has the measurements. Each *case* in it has settings and
+//! injected faults, and was repeated with the faults at several moments after a renewal. These
+//! tests simulate the same cases, and compare the outages and the stored bytes.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -17,7 +20,8 @@ use serde_json::Value;
 
 use crate::recorded_run::run_with;
 
-/// A forecast agrees if it is within 10 % or this time.
+/// One tick of Ignite's driver, in milliseconds. A simulated time agrees with a measured one if
+/// they differ by at most this much, or by at most 10 %.
 const TICK_MS: f64 = 500.0;
 
 fn number(value: &Value) -> u64 {
@@ -28,13 +32,16 @@ fn millis(value: &Value) -> Duration {
     Duration::from_millis(number(value))
 }
 
-/// The scenario of one repetition of a case. `None` if the simulator lacks one of its faults.
+/// Builds the scenario for a case from `measured.json`, with its faults beginning at the time
+/// `after_renewal` after a renewal. Returns `None` if the simulator can't inject one of these
+/// faults.
 fn scenario(case: &Value, model: Model, after_renewal: Duration) -> Option<Scenario> {
     let setting = |name: &str| number(&case["settings"][name]);
     let time = |name: &str| millis(&case["settings"][name]);
     let mut scenario = Scenario::of_model(model, setting("nodes") as u32);
     scenario.seed = after_renewal.millis();
-    // The measured driver ran alone.
+    // In the measurements, the driver was a process of its own, and did not run on one of the
+    // nodes.
     scenario.chosen_driver_hosts = Some(Vec::new());
     scenario.node_names = (1..=setting("nodes"))
         .map(|number| format!("node-{number}").into())
@@ -73,7 +80,9 @@ fn scenario(case: &Value, model: Model, after_renewal: Duration) -> Option<Scena
     Some(scenario)
 }
 
-/// The operations of a fault. Some faults are settings of the scenario.
+/// Translates a fault from `measured.json` into operations of the simulator. Some faults change
+/// settings of `scenario` instead, or in addition. Returns `None` if the simulator has no such
+/// fault.
 fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
     let (at, node) = (&fault["at_ms"], fault["node"].as_str().unwrap_or_default());
     let operation = match fault["what"].as_str().unwrap() {
@@ -85,7 +94,10 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
             network.store_max = time("max_ms");
             return Some(Vec::new());
         }
-        // A driver without replicas. The next fault says for how long there is none.
+        // A node named `meta-…` only runs the driver, and has no replicas, so its crash needs no
+        // operation here. In `measured.json`, it is followed by the fault `driver-becomes-active`,
+        // which says for how long there was no driver. The next arm simulates that as a crash of
+        // the driver.
         "crash" if node.starts_with("meta-") => return Some(Vec::new()),
         "driver-becomes-active" => {
             scenario.cluster.drivers = 1;
@@ -97,7 +109,8 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
         }
         "start" => format!("start-node {node}"),
         "graceful-stop" => format!("stop-node {node} down 1h"),
-        // The measured driver had no standby.
+        // Simulate only one driver, because in the measured cluster no standby could take over from
+        // the paused one.
         "pause-driver" => {
             scenario.cluster.drivers = 1;
             format!("pause-driver for {}ms", fault["for_ms"])
@@ -110,8 +123,10 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
             let until_offered_ms = 600 + (2 * scenario.network.store_latency).millis();
             format!("cut drivers to nodes for {until_offered_ms}ms")
         }
-        // Times count from the arrival of the assignments at the driver. Nodes answer when the
-        // groups have leaders.
+        // The table is created at `at`, the time at which the real driver learned of its
+        // partitions. Real nodes answer an offer only after the partition's replicas have elected a
+        // leader. The `clog` imitates that by holding back the nodes' messages for the measured
+        // time of the election.
         "create-table-or-zone" => {
             let election_ms = number(&fault["leaders_after_ms"]).max(1);
             return Some(vec![
@@ -125,10 +140,12 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
     Some(vec![format!("{operation} at {at}ms")])
 }
 
-/// Times in which partitions were not served, also new ones, milliseconds.
+/// An observer that collects for how long each partition was not served, in milliseconds. The wait
+/// of a new partition for its first lease counts too.
 struct Unserved {
     times: Vec<f64>,
-    /// Length of the observation, which ends with the run.
+    /// The length of the period at the end of the run that corresponds to the real measurement.
+    /// Outages that end before this period are ignored.
     observed: Duration,
 }
 
@@ -147,7 +164,7 @@ impl Observer for Unserved {
     }
 }
 
-/// Minimum, median and maximum.
+/// Returns the minimum, the median and the maximum of the values.
 fn summarize(mut values: Vec<f64>) -> [f64; 3] {
     values.sort_by(f64::total_cmp);
     let last = values.len() - 1;
@@ -158,8 +175,8 @@ fn summarize(mut values: Vec<f64>) -> [f64; 3] {
     ]
 }
 
-/// Whether the forecast for a case agrees, and both results as cells of a table. `None` if it can't
-/// be simulated.
+/// Simulates a case from `measured.json`. Returns whether the result agrees with the measurement,
+/// and both of them as cells of a Markdown table. Returns `None` if the case can't be simulated.
 fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
     let (mut longest, mut percents) = (Vec::new(), Vec::new());
     for moment in case["ms_after_renewal"].as_array().unwrap() {
@@ -191,7 +208,9 @@ fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
         .unwrap();
     let forecast = summarize(longest);
     Some(match measured("unserved_percent") {
-        // A slow store has no moment. Its extremes depend on how late the real ticks were.
+        // A case with a measured `unserved_percent` has a lasting condition, such as a slow store,
+        // instead of a fault at one moment. Its measured minimum and maximum depend on how late the
+        // real driver's ticks happened to be, so only the medians are compared.
         Some([_, real_percent, _]) => {
             let percent = summarize(percents)[1];
             let cell = |time: f64, percent: f64| format!("{:.1} ({percent:.1} %)", time / 1e3);
@@ -221,7 +240,8 @@ fn cases() -> Vec<Value> {
     serde_json::from_value(file["cases"].take()).unwrap()
 }
 
-/// The numbers of cases that agree and that can be compared. Prints the table of all cases.
+/// Simulates all measured cases, and prints a table of the results. Returns how many cases agree
+/// with their measurement, and how many could be simulated.
 fn compare_all(model: Model) -> (u32, u32) {
     let (mut agreed, mut compared, mut table) = (0, 0, String::new());
     for case in &cases() {

@@ -1,4 +1,6 @@
-//! Simulates whole clusters. A checker verifies the invariants at each event.
+//! Tests of whole clusters in the simulator. Most of them run a short scenario through the helpers
+//! in `recorded_run.rs`. The checker then verifies all invariants at each event, so a test can fail
+//! even if it has no assertion of its own.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 #![allow(
@@ -12,7 +14,7 @@ mod damage;
 mod layout;
 mod node_and_drivers;
 mod faults {
-    //! One test or more for each kind of fault.
+    //! At least one test for each kind of fault that the simulator can inject.
     mod admin_operations;
     mod clocks;
     mod cluster_record;

@@ -1,4 +1,6 @@
-//! A `Node` and two `Driver`s without I/O. Tests set the time, and hold packets back.
+//! Tests one `Node` together with up to two `Driver`s, connected by hand instead of by the
+//! simulator. A test can therefore set each clock, hold packets back, or replace the store at an
+//! exact point of the protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +27,7 @@ use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};
 use leasehold_scenario::Scenario;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The wall clock when the monotonic clock is 0.
+/// The time that a correct wall clock shows when the monotonic clock of the test is 0.
 const START: WallTime = WallTime::from_millis(1_800_000_000_000);
 const GROUPS: u64 = 4;
 
@@ -33,12 +35,12 @@ fn group(partition: u64) -> GroupId {
     GroupId::new(GroupKind::Table, 1, partition as i64).unwrap()
 }
 
-/// The time since the monotonic clock was 0.
 fn uptime(now: LocalTime) -> Duration {
     now - LocalTime::ZERO
 }
 
-/// A process of the only node.
+/// Starts a new process of the cluster's only node. Its id is derived from `now`, so a process that
+/// starts later has another id.
 fn new_node(now: LocalTime) -> Node {
     let incarnation = Incarnation {
         name: "a".into(),
@@ -60,11 +62,13 @@ fn new_node(now: LocalTime) -> Node {
 /// A driver, and its connection to the node.
 struct Machine {
     driver: Driver,
-    /// Its wall clock when the monotonic clock is 0.
+    /// The time on this driver's wall clock when the monotonic clock is 0. Tests change it to give
+    /// the driver a wrong clock.
     start: WallTime,
     connection: u64,
-    /// Packets that have not reached the node.
+    /// The packets that the driver has sent, but that have not been delivered to the node yet.
     in_flight: Vec<Vec<u8>>,
+    /// While this is set, the driver's packets stay in `in_flight`.
     is_delayed: bool,
 }
 
@@ -76,14 +80,15 @@ struct Harness {
     node: Node,
     drivers: [Option<Machine>; 2],
     store: MemoryStore,
-    /// Of the drivers that are started next.
+    /// The timings that `start_driver` gives to a new driver. Changing them does not affect
+    /// running drivers.
     timings: Timings,
     cluster: ClusterIdentity,
     earlier_lease: Option<Duration>,
 }
 
 impl Harness {
-    /// A node without drivers.
+    /// Creates a node and an empty store. No driver runs until the test calls `start_driver`.
     fn new() -> Self {
         let now = LocalTime::ZERO + SECOND;
         Self {
@@ -98,7 +103,7 @@ impl Harness {
         }
     }
 
-    /// A node that serves all groups under the leases of driver 0.
+    /// Starts driver 0, and runs until the node serves all partitions.
     fn serving() -> Self {
         let mut harness = Self::new();
         harness.start_driver(0, START);
@@ -142,7 +147,8 @@ impl Harness {
         self.drivers[index].as_mut().unwrap()
     }
 
-    /// Gives a driver an input, executes its store requests, and takes its packets.
+    /// Passes an input to a driver, if that driver is running. Its store requests are executed and
+    /// answered at once, and its packets are queued in `in_flight`.
     fn step(&mut self, index: usize, input: DriverInput<'_>) {
         let Some(machine) = &mut self.drivers[index] else {
             return;
@@ -165,7 +171,8 @@ impl Harness {
         }
     }
 
-    /// Lets 10 ms pass for the drivers.
+    /// Advances the time by 10 ms, and gives the drivers a tick if one is due. The node does not
+    /// run, so calling only this function simulates a paused node.
     fn run_drivers(&mut self) {
         self.now += 10 * MILLISECOND;
         if self
@@ -232,12 +239,13 @@ impl Harness {
         self.node.served_count(self.now)
     }
 
-    /// When the node's leases expire.
+    /// The expiration of the node's first lease. In these tests, all its leases expire together.
     fn expiration(&self) -> HybridTimestamp {
         self.node.leases(self.now, None).next().unwrap().expiration
     }
 
-    /// When the leases expire that a driver has stored, if it is active.
+    /// The expiration of the first partition's lease in the batch that a driver has last stored.
+    /// `None` if that driver is not active, or the batch has no such lease.
     fn stored_expiration(&mut self, index: usize) -> Option<HybridTimestamp> {
         let (.., batch) = self.machine(index).driver.placement().stored_leases()?;
         Some(batch.lease(batch.get(group(0))?).expiration)
@@ -287,7 +295,8 @@ fn node_without_a_driver_serves_until_its_leases_expire() {
 #[test]
 fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
     let mut harness = Harness::serving();
-    // Driver 0 stores a renewal and fails. Its packets are delayed.
+    // Driver 0 stores a renewal and crashes. The packets with that renewal are kept in `late`, and
+    // reach the node only after it has received a newer renewal from driver 1.
     harness.run_for(2 * SECOND);
     let first = harness.expiration();
     harness.machine(0).is_delayed = true;
@@ -363,7 +372,7 @@ fn driver_with_a_wrong_clock_does_not_become_active() {
         assert_eq!(harness.store.revision(), Ok(1), "only the cluster record");
         harness.start_driver(1, START);
         harness.run_until(|harness| harness.served() == GROUPS);
-        // It does not take over either.
+        // The driver with the wrong clock must not take over when the other driver fails, either.
         harness.drivers[1] = None;
         let revision = harness.store.revision();
         harness.run_for(20 * SECOND);
@@ -388,7 +397,9 @@ fn load_windows_count_served_requests_only() {
             partition < GROUPS
         );
     }
-    // Of the windows that end during a pause, only the first and the last are reported.
+    // The node reports its load once for each window of 10 s. This tick comes after a pause of 60
+    // s, in which six windows have ended. The node must report only the first of them, which has
+    // the requests above, and the last, which is empty.
     harness.node.tick(harness.now + 60 * SECOND);
     let mut outputs = harness.node.take_outputs();
     outputs.retain(|output| !matches!(output, NodeOutput::Done(_)));
@@ -406,7 +417,9 @@ fn silent_driver_connection_times_out() {
     let Harness { mut node, now, .. } = Harness::new();
     node.on_connected(now, 0, None);
     assert!(node.poll_transmit(now, START, 0).is_some());
-    // The next wake-up is the time-out: there is no busy loop.
+    // The node has sent its first packet and has nothing more to send. So the next time at which it
+    // asks to be woken must be the time-out of the connection. An earlier time would make the real
+    // process spin in a busy loop.
     let at = node.next_transmit_at(0).unwrap();
     assert!(at > now + SECOND, "{at:?}");
     node.tick(at);
@@ -418,7 +431,10 @@ fn silent_driver_connection_times_out() {
 
 #[test]
 fn handshake_times_out_as_soon_as_an_established_connection() {
-    // A new node assumes the default heartbeat interval, which is half of this cluster's.
+    // The time-out of a connection is a multiple of the heartbeat interval. The node of
+    // `Harness::serving` has learned this cluster's interval from a driver, and times out after 10
+    // s. The node of `Harness::new` has never reached a driver, so it assumes the default interval,
+    // which is half as long, and times out after 5 s.
     for (harness, seconds) in [(Harness::new(), 5), (Harness::serving(), 10)] {
         let Harness { mut node, now, .. } = harness;
         node.on_connected(now, 1, None);

@@ -1,5 +1,6 @@
-//! The outages that drivers record, compared with the injected faults and with what the nodes
-//! served.
+//! Tests the outage log, in which the drivers record each outage with its cause, its partitions and
+//! its duration. The simulator knows the injected faults and what the nodes really served, so the
+//! tests compare the log with that.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -13,8 +14,9 @@ use leasehold_sim::outages::OutageScore;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations, run_with_watchers};
 
-/// Asserts that a run has one outage, and that its cause, its partitions and its duration are the
-/// true ones.
+/// Asserts that the drivers have recorded exactly one outage, and that it has this cause. Its
+/// number of partitions must equal what the simulator has measured, and its duration must be right
+/// to within a second.
 #[track_caller]
 fn assert_outage(run: &RecordedRun, cause: OutageCause) {
     let measures = &run.result.measures;
@@ -35,7 +37,9 @@ fn assert_outage(run: &RecordedRun, cause: OutageCause) {
     );
 }
 
-/// Runs 20 groups on 3 nodes for 2 minutes.
+/// Runs 20 partitions on 3 nodes for 2 minutes, and asserts that no invariant is violated.
+/// `settings` are TOML lines that continue the section `[cluster]`, and each operation is the TOML
+/// lines of one `[[operation]]`.
 fn run_with(settings: &str, operations: &[&str]) -> RecordedRun {
     let cluster = format!(
         "duration = '2m'\nbalance = 'off'\n[cluster]\ntables = 4\npartitions = 5\n{settings}\n"
@@ -58,7 +62,9 @@ fn score_of(scenario: &Scenario, seeds: u64) -> OutageScore {
     summary.measures.outage_score
 }
 
-/// The leases that are being moved expire a renewal before the others.
+/// node2 crashes while three of its leases are being handed over. These three are not renewed any
+/// more, so they expire one renewal interval before its other leases. The driver must still record
+/// a single outage.
 #[test]
 fn crash_during_a_move_is_one_outage() {
     for at in ["29s", "30s", "31s", "31500ms", "32s", "32400ms", "33s"] {
@@ -82,8 +88,10 @@ fn single_faults_are_listed_with_a_cause_that_fits() {
     assert_eq!((score.without_operation, score.spurious), (0, 0));
 }
 
-/// Over a slow network, nodes can report before their new leases arrive, or before the driver knows
-/// that these are stored.
+/// Nodes regularly report to the driver which leases they have. On a slow network, such a report
+/// can disagree with the driver's view just after an outage: it was sent before the new leases
+/// reached the node, or it arrives before the driver learns that these leases are stored. The
+/// driver must not record a second outage because of such a report.
 #[test]
 fn end_of_an_outage_is_no_further_outage() {
     for fault in ["stall-store", "pause-driver"] {
@@ -98,8 +106,8 @@ fn end_of_an_outage_is_no_further_outage() {
     }
 }
 
-/// The node with the fastest clock reports expired leases before they have expired on the driver's
-/// clock.
+/// While the store stalls, the node with the fastest clock reports expired leases before they have
+/// expired on the driver's clock. The recorded cause must still be the store, and not that node.
 #[test]
 fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
     let scenario = "duration = '1m30s'
@@ -110,8 +118,10 @@ fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
     assert_eq!((score.recorded, score.fitting()), (20, (20, 20)));
 }
 
-/// The batch that the node has applied last has no accepted lease, so its common expiration is two
-/// minutes ahead.
+/// node2 stops receiving batches at a time when all its leases are still offers. So it never learns
+/// that they were stored as accepted, and never serves them. Offers expire only after two minutes,
+/// so judging by the expiration that node2 reports, it seems up to date. The driver must record the
+/// outage anyway.
 #[test]
 fn holder_that_never_receives_its_accepted_leases_is_stalled() {
     let scenario = "duration = '1m'
@@ -165,7 +175,9 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
         let measures = &run.result.measures;
         let actual = measures.unserved.max().unwrap().floor_millis();
         let recorded = measures.recorded_outages[0].duration(ClusterTime::ZERO);
-        // Half of the longest time between two reports, and some time for messages.
+        // The driver only knows that the node crashed at some time between its last report and the
+        // time when the next one was due. So allow an error of half that period, which is a quarter
+        // of the lease interval, plus 20 ms for messages.
         assert!(
             recorded.abs_diff(actual) <= Duration::from_millis(interval_ms / 4 + 20),
             "{recorded:?} of {actual:?}"
@@ -173,8 +185,9 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
     }
 }
 
-/// A node that is lost just before its pause ends can have two outages: the pause, and the move of
-/// its leases.
+/// If the driver considers the node down just before its pause ends, it can record two outages: one
+/// for the pause, and one for the move of the node's leases. So the test compares the sum of the
+/// recorded outages with the real one.
 #[test]
 fn pause_below_a_second_is_listed_with_short_leases() {
     for pause_ms in [300, 400, 600, 900] {
@@ -285,7 +298,9 @@ fn outage_of_a_node_without_renewals_starts_when_its_leases_expire() {
     );
 }
 
-/// The driver prolongs the leases all the time, because no other replica could take them.
+/// All nodes are cut off from the driver. It has no reachable node to move the leases to, so it
+/// keeps renewing them in the store, and they never expire there. But the renewals don't reach the
+/// nodes, which stop serving, and the driver must record that outage.
 #[test]
 fn outage_of_silent_nodes_is_recorded_before_they_leave_the_topology() {
     for fault in ["do = 'partition'", "do = 'cut'"] {
@@ -354,12 +369,17 @@ fn offers_that_a_crashed_driver_leaves_open_are_an_outage() {
         "at = '20s'\ndo = 'drain-node'\nnode = 'node1'",
         "at = '20s'\non = 'grant'\nafter = '20ms'\ndo = 'crash-driver'\ntarget = 'active'\ndown = '1m'",
     ];
-    // Nodes of this version can't be prepared for a lease, so a move needs an offer.
+    // The crash must hit the driver while offers are unanswered. In a handover with the current
+    // exchange, the successor sends Ready in advance and needs no offer. So use version 1 of the
+    // exchange, in which each moved lease is offered.
     let settings = "drivers = 2\nexchange-version = 1\n[failures]\ncatch-up = '500ms'";
     assert_outage(&run_with(settings, &operations), NoDriver);
 }
 
-/// The checker fails each of these runs in which the outage stays open in the store.
+/// A backup is restored just after an outage has ended. The test tries several ages of the backup,
+/// so that one restore erases only the write that marked the outage as ended. The driver must
+/// repeat that write. Otherwise the outage record would stay open, which the checker reports as a
+/// violation.
 #[test]
 fn end_of_an_outage_is_stored_again_if_a_restore_loses_only_that() {
     let crash = "at = '20s'\ndo = 'crash-node'";

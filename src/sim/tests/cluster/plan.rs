@@ -1,5 +1,5 @@
-//! Single figures of a forecast. `tests/cli/plan.rs` tests the whole command, which takes much
-//! longer.
+//! Tests single figures of a forecast, such as the margin and the outage after a crash.
+//! `tests/cli/plan.rs` tests the whole command `plan`, which takes much longer.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Runs scenarios in the simulator and records their events.
+//! The helpers with which most tests run a scenario under the checker, and then examine its events.
+//! All times are in seconds since the start of the run.
+//!
+//! The helpers use Ignite's words for the two events of a lease: it is *elected* when it is first
+//! stored as accepted, and *expired* when it is replaced or removed in the store.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
@@ -18,7 +22,8 @@ use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
 use leasehold_sketch::statistics::KeySnapshot;
 
-/// 20 groups on three nodes, two drivers, one minute, no faults.
+/// The scenario to which most tests add their faults: 20 partitions on three nodes with two
+/// drivers, for one minute, and without balancing.
 pub(crate) const CLUSTER: &str = "duration = '1m'\nbalance = 'off'\n\
      [cluster]\ntables = 4\npartitions = 5\nnodes = 3\ndrivers = 2\n";
 
@@ -27,17 +32,17 @@ pub(crate) struct RecordedRun {
     pub log: EventLog,
 }
 
-/// Events with their times in seconds since the start.
+/// An observer that keeps the events of a run, each with its time in seconds since the start.
 #[derive(Default)]
 pub(crate) struct EventLog {
     pub events: Vec<(f64, ClusterEvent)>,
     pub updates: Vec<(f64, LeaseUpdate)>,
     pub load_reports: Vec<(f64, LoadReport)>,
-    /// For each crash of the store: the last revision that was kept, and the last one before the
-    /// crash.
+    /// For each crash of the store: the last revision that has survived it, and the last revision
+    /// that was written before it. They differ if the crash has lost writes.
     pub store_crashes: Vec<(Revision, Revision)>,
     pub decode_errors: usize,
-    /// Largest difference between the clocks of two nodes.
+    /// The largest difference between the clocks of two nodes at any time of the run.
     pub max_clock_difference: Duration,
     revision: Revision,
 }
@@ -85,13 +90,17 @@ pub(crate) fn run_scenario(text: &str) -> RecordedRun {
     run
 }
 
-/// Runs a scenario that may violate an invariant.
+/// Runs a scenario without asserting that the invariants hold. The checker still runs, and the
+/// caller finds any violation in `result.violation`.
 pub(crate) fn run_unchecked(text: &str) -> RecordedRun {
     run_on(MemoryStore::new_crashable, text)
 }
 
-/// Runs a scenario that may violate an invariant, on any store. Unless it names a format or the
-/// model of Ignite, it has the format of a real cluster, so that its faults also hit deltas.
+/// Runs a scenario on a store that `new_store` creates, and does not assert that the invariants
+/// hold.
+///
+/// Unless the scenario names a format or the model `ignite-3`, it gets the format `columnar` of a
+/// real cluster, so that the tests also exercise deltas.
 pub(crate) fn run_on(new_store: StoreFactory, text: &str) -> RecordedRun {
     let format = if text.contains("format") || text.contains("ignite-3") {
         ""
@@ -104,24 +113,27 @@ pub(crate) fn run_on(new_store: StoreFactory, text: &str) -> RecordedRun {
     RecordedRun { result, log }
 }
 
-/// Runs a scenario on a store in memory, with any observer.
+/// Runs a scenario under the checker on a store in memory, and passes its events to `observer`. The
+/// caller must look for a violation in the result.
 pub(crate) fn run_with(scenario: &Scenario, observer: &mut dyn Observer) -> RunResult {
     let never = AtomicBool::new(false);
     campaign::run(scenario, MemoryStore::new_crashable, &never, observer).unwrap()
 }
 
-/// Runs [`CLUSTER`] with one operation after 30 s.
+/// Runs [`CLUSTER`] with one operation, which happens 30 s after the start. `operation` has its
+/// TOML lines, without `at`.
 pub(crate) fn run_with_operation(operation: &str) -> RecordedRun {
     run_with_operations(&[&format!("at = '30s'\n{operation}")])
 }
 
-/// Runs [`CLUSTER`] with several operations. Each has its own `at`.
+/// Runs [`CLUSTER`] with several operations. Each is given as TOML lines, including its time `at`.
 pub(crate) fn run_with_operations(operations: &[&str]) -> RecordedRun {
     run_cluster("", operations)
 }
 
-/// Runs [`CLUSTER`] with several operations in the model of Ignite, whose nodes watch the store.
-/// Failures are detected as fast as in ours.
+/// Runs [`CLUSTER`] with several operations in the model `ignite-3`, in which the nodes get their
+/// leases by watching the store. The detection and election times are shortened to those of the
+/// model `leasehold`.
 pub(crate) fn run_with_watchers(operations: &[&str]) -> RecordedRun {
     run_cluster(
         "model = 'ignite-3'\ndetection = '1s'\nelection = '500ms'\n",
@@ -140,8 +152,9 @@ fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
 }
 
 impl RecordedRun {
-    /// The longest time without a server, in an outage or in a planned move.
-    pub(crate) fn longest_gap(&self) -> Duration {
+    /// The longest time for which any partition was not served, whether in an outage or in a
+    /// handover.
+    pub(crate) fn longest_interruption(&self) -> Duration {
         let measures = &self.result.measures;
         measures
             .unserved
@@ -150,13 +163,13 @@ impl RecordedRun {
             .unwrap_or_default()
     }
 
-    /// Counts the events that match.
     pub(crate) fn count(&self, matches: impl Fn(&ClusterEvent) -> bool) -> usize {
         let events = self.log.events.iter();
         events.filter(|(_, event)| matches(event)).count()
     }
 
-    /// Times of the events of a driver that match. Drivers are numbered from 1.
+    /// Returns the times, in seconds, of those events of one driver for which `matches` is true.
+    /// Drivers are numbered from 1, as in `driver1`.
     pub(crate) fn driver_event_times(
         &self,
         driver: usize,
@@ -168,19 +181,22 @@ impl RecordedRun {
         events.map(|(at, _)| *at).collect()
     }
 
-    /// The first time after `after` at which a driver became active.
+    /// The first time later than `after` at which this driver became active, in seconds. Drivers
+    /// are numbered from 1.
     pub(crate) fn active_after(&self, driver: usize, after: f64) -> Option<f64> {
         let is_active = |event: &DriverEvent| matches!(event, DriverEvent::Active { .. });
         let times = self.driver_event_times(driver, is_active);
         times.into_iter().find(|at| *at > after)
     }
 
-    /// Leases that were elected, and leases that expired, after a time.
+    /// Returns two lists for the time from `after` seconds on: the leases that were newly stored as
+    /// accepted (*elected*), and the accepted leases that were replaced or removed (*expired*).
     pub(crate) fn elections_after(&self, after: f64) -> (Vec<Lease>, Vec<Lease>) {
         self.elections(after..f64::MAX)
     }
 
-    /// Leases that were elected, and leases that expired, within a range of times.
+    /// Returns two lists for a range of seconds: the leases that were newly stored as accepted
+    /// (*elected*), and the accepted leases that were replaced or removed (*expired*).
     pub(crate) fn elections(&self, within: Range<f64>) -> (Vec<Lease>, Vec<Lease>) {
         let updates = self
             .log
@@ -196,13 +212,13 @@ impl RecordedRun {
         (leases(elected), leases(expired))
     }
 
-    /// The leases that are stored at the end.
+    /// The leases of the last batch that was stored in the run.
     pub(crate) fn leases(&self) -> Vec<Lease> {
         let (_, update) = self.log.updates.last().unwrap();
         update.batch.owned_leases().collect()
     }
 
-    /// The number of accepted leases of a node at a time.
+    /// The number of accepted leases that a node has in the store, `at` seconds after the start.
     pub(crate) fn lease_count(&self, node: &str, at: f64) -> usize {
         let updates = self.log.updates.iter();
         let (_, update) = updates.take_while(|(time, _)| *time <= at).last().unwrap();
@@ -212,8 +228,8 @@ impl RecordedRun {
             .count()
     }
 
-    /// Asserts that after 30 s leases of `node1` expired, and none of other nodes. Returns the
-    /// leases that were elected, and those that expired.
+    /// Asserts that from 30 s on, some leases of `node1` have ended, and no lease of any other
+    /// node. Returns the leases that were newly accepted in that time, and those that have ended.
     #[track_caller]
     pub(crate) fn assert_only_node1_expired(&self) -> (Vec<Lease>, Vec<Lease>) {
         let (elected, expired) = self.elections_after(30.0);
@@ -222,7 +238,8 @@ impl RecordedRun {
         (elected, expired)
     }
 
-    /// Asserts that no lease was elected or expired after a time, and that all groups have a lease.
+    /// Asserts that no accepted lease has begun or ended from `after` seconds on, and that all
+    /// partitions are served at the end.
     #[track_caller]
     pub(crate) fn assert_no_elections_after(&self, after: f64) {
         let (elected, expired) = self.elections_after(after);
@@ -230,24 +247,24 @@ impl RecordedRun {
         assert_eq!(self.result.measures.unserved_at_end, 0);
     }
 
-    /// Asserts that all groups are served at the end, and that no outage was longer than `limit`
-    /// seconds.
+    /// Asserts that all partitions are served at the end, and that none was unserved for longer
+    /// than `limit` seconds at a time, whether in an outage or in a handover.
     #[track_caller]
     pub(crate) fn assert_served_within(&self, limit: f64) {
         let measures = &self.result.measures;
         assert_eq!(measures.unserved_at_end, 0, "groups are not served");
-        let outage = self.longest_gap().as_secs_f64();
+        let outage = self.longest_interruption().as_secs_f64();
         assert!(outage <= limit, "not served for {outage} s");
     }
 
-    /// Asserts that all groups have a lease at the end, and that none was without a lease for more
-    /// than `max_gap` seconds.
+    /// Asserts that all partitions are served at the end, and that no partition had to wait more
+    /// than `max_unleased` seconds from the end of one lease until its next one was accepted.
     #[track_caller]
-    pub(crate) fn assert_recovered(&self, max_gap: f64) {
+    pub(crate) fn assert_recovered(&self, max_unleased: f64) {
         let measures = &self.result.measures;
         assert_eq!(measures.unserved_at_end, 0, "groups have no lease");
         let gap = measures.lease_gaps.max().unwrap_or_default().as_secs_f64();
-        assert!(gap <= max_gap, "no lease for {gap} s");
+        assert!(gap <= max_unleased, "no lease for {gap} s");
         assert!(self.leases().iter().all(|lease| lease.accepted));
     }
 }

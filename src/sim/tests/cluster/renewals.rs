@@ -1,4 +1,5 @@
-//! A cluster without faults: renewals every 2.5 s, and compaction of old batches.
+//! Tests the routine work of a cluster: the renewals every 2.5 s, the size records that are stored
+//! with them, and the history compaction that deletes old batches.
 
 use std::time::Duration;
 
@@ -90,7 +91,9 @@ fn size_records_tell_changes_of_tables_from_changes_of_holders() {
         let operation = format!("{{ at = '1m', do = '{action}', count = 1 }}");
         assert_eq!(summary(&operation, 3), (true, false), "{action}");
     }
-    // With one replica the leases are removed, and granted again later.
+    // With one replica, no other node can take the stopped node's leases, so they are removed from
+    // the batch, and granted again when it returns. That resembles dropping and creating a table,
+    // but the size records must count it as a change of holders.
     for replicas in [1, 3] {
         let operation = "{ at = '1m', do = 'stop-node', node = 'node2', down = '30s' }";
         assert_eq!(summary(operation, replicas), (false, true), "{replicas}");
@@ -99,8 +102,10 @@ fn size_records_tell_changes_of_tables_from_changes_of_holders() {
 
 #[test]
 fn new_cluster_grants_each_lease_once() {
-    // With a slow store the nodes connect before the driver reads it, so that it becomes active
-    // before its first tick.
+    // Try several latencies of the store, because they change the order of events when the cluster
+    // starts. With a slow store, the nodes connect before the driver has read the store, and the
+    // driver becomes active before its first tick. No lease may be granted twice in any of these
+    // orders.
     for latency_ms in [0, 1, 5, 20, 100] {
         for seed in 0..10 {
             let text = format!("seed = {seed}\nstore-latency = '{latency_ms}ms'\ntables = 2");
@@ -109,7 +114,8 @@ fn new_cluster_grants_each_lease_once() {
             simulation.run_for(Duration::from_secs(3), &mut ()).unwrap();
             assert_eq!(simulation.cluster().unserved_count(), 0, "{text}");
             let rows = sizes::read(simulation.store(), ClusterTime::ZERO, None, None).unwrap();
-            // One change grants a lease, and one publishes it.
+            // Each of the 50 leases changes exactly twice: when it is granted, and when it is
+            // stored as accepted.
             let changes: u64 = rows.iter().map(|row| row.changed).sum();
             assert_eq!(changes, 2 * 50, "{text}");
         }

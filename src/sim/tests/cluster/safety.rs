@@ -1,4 +1,8 @@
-//! The hand-made schedules in `tests/data/safety/`, which attack steps of the safety argument.
+//! Runs the hand-written scenarios in `tests/data/safety/`. Each is a *schedule* of faults that
+//! attacks one step of the safety argument in ARCHITECTURE.md.
+//!
+//! Most of them must be safe. The *excluded* ones break an assumption of that argument, so they
+//! must end in a violation, and `check` must name the broken assumption.
 
 use std::ops::Range;
 use std::path::Path;
@@ -10,8 +14,9 @@ use leasehold_sim::campaign::run;
 use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 
-/// These schedules are not safe. Each has a part of the message about the assumption that it
-/// breaks.
+/// The scenarios that end in a violation because they break an assumption of the safety argument.
+/// Each entry has the name of the file, and a part of the message with which `check` names that
+/// assumption.
 const EXCLUDED: [(&str, &str); 9] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),
@@ -32,7 +37,8 @@ fn read(path: impl AsRef<Path>) -> Scenario {
     Scenario::parse(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// Returns the violation of a run, and the assumptions that the run breaks.
+/// Runs a scenario. Returns its violation, if any, and a message for each assumption of the safety
+/// argument that the run may have broken.
 fn check(scenario: &Scenario) -> (Option<Violation>, Vec<String>) {
     let mut explanation = Explanation::new(None);
     let stop = AtomicBool::new(false);
@@ -45,7 +51,12 @@ fn check(scenario: &Scenario) -> (Option<Violation>, Vec<String>) {
     (result.unwrap().violation, explanation.broken_assumptions())
 }
 
-/// Runs all schedules that are not excluded, and those with a short restore after correcting it.
+/// Runs each scenario in [`FOLDER`] once for each offset, which is added to the scenario's seed,
+/// and asserts that there is no violation.
+///
+/// The scenarios in [`EXCLUDED`] are expected to fail as they are written. If the reason is that
+/// the store is offline too briefly during a restore, they are run with a long enough offline time.
+/// The other excluded scenarios are skipped.
 fn assert_safe(offsets: Range<u64>) {
     for file in std::fs::read_dir(FOLDER).unwrap() {
         let path = file.unwrap().path();
@@ -65,7 +76,8 @@ fn assert_safe(offsets: Range<u64>) {
     }
 }
 
-/// Gives each restore the shortest downtime that the assumption allows.
+/// Makes the store stay offline during each restore for exactly as long as the safety argument
+/// requires: the takeover time plus the lease interval plus the maximum skew.
 fn lengthen_restores(scenario: &mut Scenario) {
     let timings = scenario.timings;
     let downtime = timings.takeover + timings.lease_interval + timings.max_skew;
@@ -102,7 +114,8 @@ fn excluded_schedules_fail_and_name_the_broken_assumption() {
     }
 }
 
-/// The assumptions that operations break, which are separated by commas.
+/// Runs a small cluster with a comma-separated list of operations. Returns a message for each
+/// assumption of the safety argument that they break.
 fn broken_by(operations: &str) -> Vec<String> {
     let mut scenario = Scenario::parse("duration = '25s'\ntables = 1\ndrivers = 2").unwrap();
     scenario.operations = operations

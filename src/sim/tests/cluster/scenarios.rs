@@ -1,4 +1,5 @@
-//! The scenario files in `sims/`, with at most 10 tables and 10 minutes.
+//! Tests that the scenario files in `sims/` show the behaviour for which they were written. To keep
+//! the tests fast, each is limited to 10 tables and 10 minutes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,8 +23,9 @@ pub(crate) fn run_file(name: &str) -> RecordedRun {
 
 #[test]
 fn groups_get_their_leases_back_in_time() {
-    // The longest time that a group may be without a lease, seconds.
-    for (name, max_gap) in [
+    // The number beside each scenario is the longest time, in seconds, that the test allows a
+    // partition to be without a lease.
+    for (name, max_unleased) in [
         ("clock-step", 3.0),
         ("cut-off-holder", 3.0),
         ("day", 10.0),
@@ -33,7 +35,7 @@ fn groups_get_their_leases_back_in_time() {
         ("rolling-restart", 3.0),
         ("store-stall", 12.0),
     ] {
-        run_file(name).assert_recovered(max_gap);
+        run_file(name).assert_recovered(max_unleased);
     }
 }
 
@@ -50,7 +52,8 @@ fn table_churn_removes_leases_of_dropped_tables() {
     let created = run.count(|event| matches!(event, ClusterEvent::TablesCreated(_)));
     let dropped = run.count(|event| matches!(event, ClusterEvent::TablesDropped(_)));
     assert!(created >= 5 && dropped >= 5, "{created} {dropped}");
-    // Leases of the table that was dropped last may not have expired yet.
+    // The test runs 10 tables with 25 partitions each. Allow 25 more leases, because those of the
+    // table that was dropped last might not have expired yet.
     let leases = run.leases().len();
     assert!(leases <= 250 + 25, "{leases}");
 }
@@ -60,7 +63,9 @@ fn thundering_herd_replaces_only_leases_of_lost_nodes() {
     let run = run_file("thundering-herd");
     let (_, expired) = run.elections(59.0..179.0);
     assert!(expired.iter().all(|lease| *lease.holder_name == *"node1"));
-    // When all faults end, another node may be down for good.
+    // At `heal`, the simulator can crash one more node permanently. So this second check, which
+    // runs to the end of the scenario, accepts expired leases of any node that went down, not only
+    // of node1.
     let (_, expired) = run.elections_after(59.0);
     let is_lost = |name: &str| {
         run.count(|event| matches!(event, ClusterEvent::NodeDown(lost) if **lost == *name)) > 0
@@ -76,7 +81,8 @@ fn lockstep_renewals_keep_a_margin_while_the_store_is_slow() {
     let run = run_file("lockstep-renewals");
     let margin = run.result.measures.renewal_margins.min();
     assert!(margin > Some(Duration::ZERO));
-    // When all faults end, a node may be down for good.
+    // Look only at the time before `heal`. At `heal`, the simulator can crash a node permanently,
+    // whose leases then rightly expire.
     let (elected, expired) = run.elections(5.0..299.0);
     assert_eq!((elected.len(), expired.len()), (0, 0));
 }
@@ -178,7 +184,11 @@ fn upgrade_scenario_runs_all_releases() {
     assert!([0, 1, 2].iter().all(|version| versions.contains(version)));
 }
 
-/// A compaction keeps the deltas since the snapshot, but only the last Done.
+/// In a handover, the next lease starts without the usual wait for the maximum skew, because the
+/// old holder has sent Done. `verify` accepts such an early start if it finds the Done in the
+/// store. But history compaction keeps only the last stored Done, while it keeps all deltas since
+/// the snapshot. So the store can show a handover whose Done is gone, and `verify` must not report
+/// that as overlapping leases.
 #[test]
 fn verify_finds_nothing_after_handovers_that_are_older_than_the_history() {
     let text =

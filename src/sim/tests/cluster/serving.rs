@@ -1,4 +1,5 @@
-//! For how long groups are not served, as the simulation measures it.
+//! Tests the simulator's own measurement of which partitions are not served, and for how long. The
+//! checker and the forecasts rely on it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -16,7 +17,8 @@ use leasehold_sim::{Observer, campaign};
 use crate::recorded_run::run_with;
 use crate::scenarios::run_file;
 
-/// Compares the groups that the cluster reports as not served with those that no replica serves.
+/// An observer that verifies the simulator's list of unserved partitions, by asking every node
+/// directly whether it serves each partition.
 #[derive(Default)]
 struct Comparison {
     is_due: bool,
@@ -103,7 +105,9 @@ fn partitions_of_a_crashed_node_are_not_served_until_other_nodes_have_their_leas
         unserved.count() + measures.planned_moves.count(),
         gaps.count()
     );
-    // The lease of the crashed node must expire first.
+    // `unserved` counts from the crash of the holder, whereas `gaps` counts only from the
+    // expiration of its lease. If the crash comes soon after a renewal, the two differ by more than
+    // half of the lease interval of 5 s.
     assert!(unserved.max().unwrap() > gaps.max().unwrap() + Duration::from_millis(2_500));
     assert!(unserved.max().unwrap() < Duration::from_millis(8_500));
 }

@@ -1,4 +1,6 @@
-//! A driver learns the outcome of a write, whatever happens to the single attempts.
+//! Tests that a write takes effect exactly once, and that the driver finds that out, even if it has
+//! to send the write twice. Each copy of the request is an *attempt*. The test tries every
+//! combination of executed, refused and lost attempts, with the replies in both orders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,8 @@ use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::Scenario;
 
-/// The writes that a driver repeats. A heartbeat is not repeated, because the next one replaces it.
+/// The kinds of write that a driver sends again if it gets no clear reply. Heartbeats are not among
+/// them, because the next heartbeat replaces a lost one.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
     Takeover,
@@ -39,7 +42,8 @@ impl Kind {
     }
 }
 
-/// What happens to one attempt. If the store executes both attempts, the second one conflicts.
+/// What happens to one copy of a write request. If the store executes both copies, the second one
+/// fails with a conflict.
 #[derive(Clone, Copy, Debug)]
 enum Attempt {
     Executed,
@@ -61,7 +65,8 @@ struct Harness {
 }
 
 impl Harness {
-    /// A driver that has sent two attempts of a write.
+    /// Runs a driver until it has sent the same write of this kind twice. Both requests are then in
+    /// `held`, and neither has been executed.
     fn with_two_attempts(kind: Kind) -> Self {
         let scenario = Scenario::parse("tables = 1\nnodes = 1\nreplicas = 1\ndrivers = 2").unwrap();
         let catalog = Arc::new(scenario.catalog());
@@ -210,7 +215,9 @@ fn check_case(kind: Kind, attempts: [Attempt; 2], are_replies_reversed: bool) {
     if are_replies_reversed {
         replies.reverse();
     }
-    // The attempts that these replies cause are lost too.
+    // The harness still holds back writes of this kind. So if a reply makes the driver send the
+    // write a third time at once, that request is not executed, and can't change the outcome of the
+    // two attempts.
     for reply in replies {
         harness.input(Input::Reply(id, reply));
     }

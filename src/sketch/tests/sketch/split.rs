@@ -54,7 +54,7 @@ impl Requests {
         Self::new((0..KEYS).collect())
     }
 
-    /// Zipf-distributed. The hot keys are at random places.
+    /// Requests with a Zipf distribution, whose hot keys are at random places in the order of keys.
     fn skewed() -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(7);
         let zipf = Zipf::new(KEYS as f64, 1.1).unwrap();
@@ -74,7 +74,7 @@ impl Requests {
         weight as f64 / self.keys.len() as f64
     }
 
-    /// The share of all smaller keys.
+    /// The exact fraction of the requests that are for keys smaller than `key`.
     fn position(&self, key: &[u8]) -> f64 {
         let text = std::str::from_utf8(key).unwrap();
         let number: usize = text.trim_end_matches('\0')[4..].parse().unwrap();
@@ -260,7 +260,7 @@ fn too_few_samples_give_neither_hot_keys_nor_splits() {
     assert_eq!(hot_keys(&few), []);
     assert_eq!(split(&few, 4).boundaries, []);
     assert_eq!(split(&few, 4).unsplittable, []);
-    // More samples of one key are enough to report it.
+    // With 40 more sampled requests, the key's share can't be chance, and it is reported as hot.
     (0..40).for_each(|_| statistics.add(&[3], 10));
     let hot = hot_keys(&WeightDistribution::of([&statistics], 10));
     assert_eq!(hot.len(), 1);

@@ -1,5 +1,9 @@
-//! [`EtcdClient`]: asynchronous requests to etcd. This file has transactions and the conversion of
-//! errors, `read.rs` reads and `maintenance.rs` compactions.
+//! [`EtcdClient`], which makes the asynchronous requests behind `EtcdStore`. This file runs
+//! transactions, such as each write of the leases, and converts errors. The reads are in `read.rs`,
+//! and the compactions in `maintenance.rs`.
+//!
+//! A write can get lost when etcd's leader fails. To notice that early, the client sends a *probe*:
+//! a second write that changes nothing. See [`EtcdClient::detect_lost_write`].
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,10 +30,11 @@ use crate::etcd_options::EtcdOptions;
 /// Approximate overhead in bytes of etcd's encoding for a transaction and for each of its parts.
 const OVERHEAD_BYTES_PER_OP: usize = 32;
 
-/// Assumed minimum bandwidth for writes.
+/// The slowest upload to etcd that is expected. It gives a large write more time before the write
+/// is suspected to be lost.
 const MIN_BYTES_PER_SECOND: usize = 128 << 10;
 
-/// Sends requests to etcd.
+/// The connection to one etcd, which a store shares with its watches and background tasks.
 pub(crate) struct EtcdClient {
     pub members: Members,
     pub namespace: Namespace,
@@ -38,16 +43,18 @@ pub(crate) struct EtcdClient {
     pub known_compacted: AtomicU64,
     /// The highest revision that [`observe_revision`](Self::observe_revision) has received.
     latest_revision: AtomicU64,
-    /// Members whose file is larger, in bytes, may be defragmented.
+    /// A member is defragmented only if its database file is larger than this number of bytes.
     pub defragment_above: u64,
     /// When the sizes of the members' files are due to be checked. Locked during a check.
     pub next_size_check: tokio::sync::Mutex<Option<Deadline>>,
     /// etcd's limit for requests in bytes, once it is known.
     request_limit: OnceLock<u64>,
-    /// Number of probes for lost writes that were sent.
+    /// How many probes were sent. A probe is a write without effect, by which
+    /// [`detect_lost_write`](Self::detect_lost_write) finds out whether etcd answers newer writes.
+    /// Probes are numbered from 1.
     sent_probes: AtomicU64,
-    /// The number of the last one with a reply. Locked while probes are sent, so that all pending
-    /// writes share them.
+    /// The number of the last probe (see `sent_probes`) that etcd has answered. It is locked while
+    /// probes are sent, so that all pending writes wait for the same probes.
     answered_probe: tokio::sync::Mutex<u64>,
 }
 
@@ -80,17 +87,18 @@ impl EtcdClient {
     async fn read_request_limit(&self) -> Option<u64> {
         let endpoint = self.members.get(self.members.current()).endpoint();
         let probe = probe_request_limit(&endpoint);
-        // Enough for a new connection and a reply. Some proxies never reply.
+        // Some proxies never reply to this request. Four times the usual wait for a reply is enough
+        // for a new connection and one request.
         timeout(self.members.hedge_delay() * 4, probe).await.ok()?
     }
 
-    /// etcd's limit for requests when this client connected, bytes. `None` if etcd has not shown
-    /// it.
+    /// The size of the largest request that etcd accepted when this client connected, in bytes.
+    /// `None` if the client could not find it out.
     pub(crate) fn request_limit(&self) -> Option<u64> {
         self.request_limit.get().copied()
     }
 
-    /// The latest revision of any user.
+    /// The latest revision of etcd, which also counts the writes of other applications.
     pub(crate) async fn revision(&self) -> Result<Revision, StoreError> {
         let revision = self.probe_revision(None).await;
         revision.map_err(|error| self.read_error(error))
@@ -117,8 +125,9 @@ impl EtcdClient {
         self.latest_revision.load(Ordering::Relaxed)
     }
 
-    /// Returns the store's revision when it sent a reply, and remembers the highest one. `before`
-    /// is the [`latest_revision`](Self::latest_revision) at the start of the request.
+    /// Returns the revision in the header of a reply, and updates
+    /// [`latest_revision`](Self::latest_revision) with it. `before` is the value that
+    /// `latest_revision` had when the request was sent.
     pub(crate) fn observe_revision(
         &self,
         before: Revision,
@@ -126,7 +135,8 @@ impl EtcdClient {
     ) -> Revision {
         let revision = header.map_or(0, |header| to_unsigned(header.revision()));
         if revision < before {
-            // Requests are linearizable, so etcd was restored from a snapshot.
+            // Requests are linearizable, so the revision goes back only if etcd was restored from a
+            // snapshot. Our recent writes may be gone then, and watches must not wait for them.
             self.latest_revision.store(revision, Ordering::Relaxed);
             self.recent_writes.clear();
         }
@@ -134,7 +144,8 @@ impl EtcdClient {
         revision
     }
 
-    /// Runs a transaction.
+    /// Runs a transaction. One that writes is sent again only if it was certainly not applied, and
+    /// otherwise fails with [`StoreError::UnknownOutcome`].
     pub(crate) async fn invoke(&self, transaction: &Transaction) -> Result<Outcome, StoreError> {
         self.check(transaction)?;
         let policy = if transaction.is_read_only() {
@@ -163,6 +174,8 @@ impl EtcdClient {
             {
                 return Err(StoreError::UnknownOutcome(reason));
             }
+            // etcd applies the write that reaches its quota, and still answers it with an error.
+            // `StoreError::Full` would tell the caller that nothing was changed.
             Err(RequestError::NoSpace) if self.was_applied(transaction, before).await => {
                 let reason = "etcd's database reached its quota with this write";
                 return Err(StoreError::UnknownOutcome(Reason::new(
@@ -171,7 +184,8 @@ impl EtcdClient {
                 )));
             }
             Err(RequestError::TooLarge(mut limit)) => {
-                // The member may have restarted with a lower limit.
+                // The error does not name the limit. Ask for it again, because the member may have
+                // restarted with a lower limit since we connected.
                 if limit.is_none() && self.request_limit().is_some() {
                     limit = self.read_request_limit().await;
                 }
@@ -210,12 +224,13 @@ impl EtcdClient {
         }
     }
 
-    /// Returns when a write that was sent at the time of this call is probably lost.
+    /// Runs beside a write that has just been sent, and returns only if that write is probably
+    /// lost. `upload_time` is the time that the write needs to reach etcd.
     ///
-    /// That happens to writes on their way to a leader that fails: etcd replies after 7 s, when
-    /// leases have expired. etcd processes writes in the order in which they arrive. So this sends
-    /// another write, which changes nothing: if only that one gets a reply, the first one is lost.
-    /// `upload_time` is the time that the first write needs to reach etcd.
+    /// A write gets lost if it is on its way to a leader that fails. etcd reports that only after 7
+    /// s, when the leases have expired. But etcd processes writes in the order in which they
+    /// arrive. So this function sends a probe, which is a second write that changes nothing. If the
+    /// probe gets a reply and the first write does not, the first write is lost.
     async fn detect_lost_write(&self, upload_time: Duration) -> Error {
         sleep(self.members.hedge_delay() + upload_time).await;
         let sent_before = self.sent_probes.load(Ordering::Relaxed);
@@ -224,8 +239,8 @@ impl EtcdClient {
             let reply = self.members.call(RetryPolicy::Probe, |client| {
                 let number = self.sent_probes.fetch_add(1, Ordering::Relaxed) + 1;
                 let key = self.namespace.with_prefix(b"");
-                // Never true, but a transaction that contains a write always goes through the raft
-                // log.
+                // The condition is never true, so nothing is deleted. But a transaction that
+                // contains a write always goes through the raft log, as a real write does.
                 let never = Compare::version(key.clone(), CompareOp::Less, 0);
                 let txn = Txn::new()
                     .when([never])
@@ -238,7 +253,8 @@ impl EtcdClient {
             }
         }
         drop(answered);
-        // The replies can arrive in another order.
+        // The reply to the probe may have overtaken the reply to the write, so wait a little
+        // longer.
         sleep(self.members.hedge_delay() / 4).await;
         LostWrite.into()
     }
@@ -248,8 +264,8 @@ impl EtcdClient {
     async fn was_applied(&self, transaction: &Transaction, before: Revision) -> bool {
         for op in transaction.success.iter().chain(&transaction.failure) {
             if let Op::Put(key, value) = op {
-                // Raises `latest_revision`: a later transaction with the same value must not count
-                // as applied.
+                // This read also raises `latest_revision`. Otherwise a later rejected transaction
+                // with the same value would find this entry, and count as applied.
                 match self.get(key, None).await {
                     Ok(Some(entry)) if entry.mod_revision > before && entry.value == *value => {
                         return true;
@@ -328,7 +344,8 @@ fn too_large_error(transaction: &Transaction, limit: u64) -> StoreError {
     }
 }
 
-/// The client for keys. It accepts replies of any size: the caller limits what it reads.
+/// A client for etcd's key-value API that accepts replies of any size. The caller must limit how
+/// much it reads.
 pub(crate) fn kv_client(client: &Client) -> KvClient {
     client.kv_client().max_decoding_message_size(usize::MAX)
 }
@@ -344,7 +361,6 @@ impl RecentWrites {
     /// Number of writes to remember. Callers poll their watches more often than this.
     const CAPACITY: usize = 256;
 
-    /// Records the keys that a revision changed.
     fn record(&self, revision: Revision, keys: Vec<Bytes>) {
         let mut writes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if writes.len() >= Self::CAPACITY {

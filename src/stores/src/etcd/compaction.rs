@@ -1,11 +1,15 @@
-//! [`Compactor`]: compacts etcd's history in steps that its file has room for.
+//! [`Compactor`] deletes old history from etcd when the driver asks for it. It does so in small
+//! steps if a single compaction could make etcd's file outgrow the quota.
 //!
-//! etcd keeps the values of all users in the order of their revisions, and never changes a page in
-//! place. To delete one of our small old values, it copies the page with all neighbours, which may
-//! be large values of another application. The old page is free only after the commit. So one
-//! compaction can double the file, and etcd refuses all writes once that reaches the quota. In
-//! steps, each one reuses the pages that the previous one has freed. Some of them are too small for
-//! that, so the file still grows a little, and the steps pause if it gets close to the quota.
+//! etcd keeps the values of all applications in the order of their revisions, and never changes a
+//! page in place. To delete one of our small old values, it copies the page with all its
+//! neighbours, which may be large values of another application. The old page is free only after
+//! the commit. So one compaction can double the file, and etcd refuses all writes once the file
+//! reaches the quota.
+//!
+//! If the history is compacted in steps, each step reuses the pages that the previous step has
+//! freed. Some freed pages are too small to be reused, so the file still grows a little. The steps
+//! therefore pause if it gets close to the quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,33 +26,35 @@ use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::{to_signed, to_unsigned};
 use crate::etcd::transport::sleep;
 
-/// How long a caller waits for the steps. They continue afterwards.
+/// How long a caller waits for a compaction that runs in steps. After that it gets an error, and
+/// the steps continue in the background.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// Interval at which paused steps read the size of the file.
+/// How often a paused compaction checks whether the size of etcd's file has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The number of values that etcd is assumed to copy for each revision. A page has up to four large
-/// ones, and may be merged with the next page.
+/// How many neighbouring values etcd is assumed to copy when it deletes one revision. A page has up
+/// to four large values, and may be merged with the next page.
 const COPIES_PER_REVISION: u64 = 8;
 
-/// How much a step may copy in the worst case, however much room the file has. etcd takes no writes
-/// while it copies.
+/// The most bytes that one step of a compaction may make etcd copy, however much room its file has.
+/// etcd accepts no writes while it copies.
 const MAX_COPY_BYTES: u64 = 128 << 20;
 
 /// etcd's default for `--max-request-bytes`.
 const DEFAULT_REQUEST_BYTES: u64 = 1_536 << 10;
 
-/// Runs the compactions of one client.
+/// Compacts etcd's history, and ensures that a client runs only one stepwise compaction at a time.
 #[derive(Default)]
 pub(crate) struct Compactor {
-    /// Locked while steps are running.
+    /// Locked while a background task compacts in steps.
     running: Arc<Mutex<()>>,
 }
 
 impl Compactor {
-    /// Compacts the history of all users up to a revision. Without a known quota, that is a single
-    /// step.
+    /// Compacts the history of all applications in this etcd up to a revision. It does so in small
+    /// steps if one compaction could make etcd's file outgrow `quota_bytes`, and at once if the
+    /// quota is unknown.
     pub(crate) async fn compact(
         &self,
         client: &Arc<EtcdClient>,
@@ -59,7 +65,8 @@ impl Compactor {
             return compact_at_once(client, revision).await;
         };
         let file = FileState::read(client, quota_bytes).await?;
-        // etcd refuses a future revision, and nothing must be compacted then.
+        // A future revision must fail without compacting anything. etcd refuses it if it is sent at
+        // once, whereas the first steps towards it would succeed.
         if !file.needs_steps() || revision > client.revision().await? {
             return compact_at_once(client, revision).await;
         }
@@ -95,8 +102,8 @@ async fn compact_in_steps(
     let mut new_revisions = 0;
     let mut may_pause = true;
     while compacted < revision && file.needs_steps() {
-        // If the steps were slower than the writes of all users, the history itself would fill the
-        // file.
+        // A step covers at least twice as many revisions as were written during the previous step.
+        // Otherwise the history could grow faster than it is deleted, and fill the file.
         let step = (file.max_copy_bytes() / copied_per_revision)
             .max(2 * new_revisions)
             .max(1);
@@ -109,15 +116,17 @@ async fn compact_in_steps(
         if may_pause && has_grown && file.needs_steps() && file.room_bytes < min_room_bytes {
             let paused = file;
             file = pause(client, paused, quota_bytes).await?;
-            // If the file grows without the steps too, only they can still keep it below the quota.
+            // Pause again later only if this pause ended with a defragmentation. If the file grew
+            // even during the pause, waiting does not help, and only compacting can keep it below
+            // the quota.
             may_pause = file.room_bytes > paused.room_bytes;
         }
     }
     compact_at_once(client, revision).await
 }
 
-/// Waits until the size of the file changes: it was defragmented, or new writes have used up its
-/// free pages.
+/// Pauses a compaction until the size of etcd's file changes. Then either an operator has
+/// defragmented the file, or new writes have used up its free pages and made it grow.
 async fn pause(
     client: &EtcdClient,
     paused: FileState,
@@ -137,8 +146,9 @@ async fn pause(
     }
 }
 
-/// Returns when the current member has freed the pages. The request is not hedged, because a second
-/// one would return at once.
+/// Runs one step of a compaction, and returns when the current member has freed the pages. The
+/// request is never repeated at another member, because a second request would be answered at once,
+/// before the pages are free.
 async fn compact_and_wait(client: &EtcdClient, revision: Revision) -> Result<(), StoreError> {
     let member = client.members.get(client.members.current());
     let send = |connection| async move {
@@ -155,8 +165,8 @@ async fn compact_and_wait(client: &EtcdClient, revision: Revision) -> Result<(),
     }
 }
 
-/// Compacts all that is left in one step, and then lets members with a mostly free file be
-/// defragmented.
+/// Compacts up to `revision` with a single request. Afterwards, a background task defragments the
+/// members whose file is mostly free.
 async fn compact_at_once(client: &Arc<EtcdClient>, revision: Revision) -> Result<(), StoreError> {
     client.compact(revision).await?;
     let client = Arc::clone(client);
@@ -171,7 +181,7 @@ fn not_finished() -> StoreError {
     ))
 }
 
-/// The database file of the current member.
+/// How full the database file is on the member of etcd that currently gets our requests.
 #[derive(Clone, Copy)]
 struct FileState {
     /// The size of the pages that are in use.
@@ -189,7 +199,8 @@ impl FileState {
                 client.maintenance_client().status().await
             });
         let status = status.await.map_err(|error| client.read_error(error))?;
-        // etcd also raises its alarm for a write that would reach the quota.
+        // While etcd's NOSPACE alarm is raised, the file counts as full. It may be a little below
+        // the quota, because etcd raises the alarm as soon as a write would reach the quota.
         let room_bytes = if status
             .errors()
             .iter()
@@ -208,13 +219,14 @@ impl FileState {
         })
     }
 
-    /// How much etcd may copy in one step.
+    /// How many bytes of pages one step of a compaction may make etcd copy.
     fn max_copy_bytes(&self) -> u64 {
         self.room_bytes.min(MAX_COPY_BYTES)
     }
 
-    /// Whether a copy of all pages would be more than half of what a step may copy. A file that has
-    /// reached the quota needs no steps, because writes have stopped already.
+    /// Whether a single compaction is too risky. At worst it copies all pages in use, and that is
+    /// accepted up to half of [`max_copy_bytes`](Self::max_copy_bytes). A file that has reached the
+    /// quota needs no steps, because writes have stopped already.
     fn needs_steps(&self) -> bool {
         self.room_bytes > 0 && self.used_bytes > self.max_copy_bytes() / 2
     }

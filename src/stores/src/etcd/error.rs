@@ -1,4 +1,6 @@
-//! [`RequestError`]: what the error of a request to etcd says about its outcome.
+//! Sorts the errors of etcd and gRPC into [`RequestError`]s. What matters most is whether a failed
+//! request may have changed something, because `members.rs` sends a write again only if it has not.
+//! etcd has few status codes, so many cases are recognised by their message.
 
 use std::error::Error as _;
 use std::io;
@@ -7,8 +9,9 @@ use etcd_client::Error;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::{Code, ConnectError, Status};
 
-/// The error of a write that is probably lost. A request must fail with an error of the client
-/// library, so this one is wrapped in one. It becomes [`RequestError::LostWrite`].
+/// The error of a write that is probably lost, because etcd has answered a later write first.
+/// Requests must fail with the error type of `etcd_client`, so this error travels inside an
+/// [`Error::IoError`], until it is converted to [`RequestError::LostWrite`].
 #[derive(Debug, thiserror::Error)]
 #[error("internal error: a write got no reply, but a later one did")]
 pub(crate) struct LostWrite;
@@ -140,7 +143,8 @@ fn connection_error(status: &Status) -> Option<String> {
     None
 }
 
-/// Adds the root cause of an error to its message: those of tonic are very general.
+/// Appends the root cause of an error to its message, because the messages of tonic are very
+/// general.
 pub(crate) fn with_root_cause(message: &str, error: &(dyn std::error::Error + 'static)) -> String {
     match error.source() {
         Some(cause) => format!("{message}: {}", root_cause(cause)),

@@ -1,8 +1,9 @@
-//! [`Login`]: one token of etcd for all connections of a process.
+//! [`Login`] logs in to etcd, and shares the token among all connections of a store. Each request
+//! to a member passes through it, so that it can log in again when etcd refuses the token.
 //!
-//! A login costs etcd a bcrypt hash, which can take longer than the delay after which a request is
-//! hedged. With a login for each connection, hedged requests would overload an etcd that has just
-//! started.
+//! A login makes etcd compute a bcrypt hash. That can take so long that the client *hedges* the
+//! request, which means that it also sends it over another connection. If each connection had its
+//! own login, these extra logins would overload an etcd that has just started.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -33,7 +34,8 @@ use crate::files::read_small_file;
 /// Time for which a refused password is not tried again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time without any reply after which the token may be the cause.
+/// If no request with the token succeeds for this long, the client suspects the token and logs in
+/// again.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 
 /// Requests that are sent without the token, so that they work if it is invalid.
@@ -48,11 +50,15 @@ pub(crate) struct Login {
     password_file: Option<PathBuf>,
     timeout: Duration,
     token: RwLock<Option<HeaderValue>>,
-    /// Number of successful logins.
+    /// Number of successful logins. A request compares it before and after, to see whether another
+    /// request has already replaced the token.
     count: AtomicU64,
-    /// Number of requests with a token that have succeeded.
+    /// Number of requests with a token that have succeeded. While it grows, the token is known to
+    /// work.
     successes: AtomicU64,
-    /// The last refusal, and until when it counts. Locked during a login.
+    /// The error with which etcd last refused a login, and the time until which it is returned
+    /// without asking etcd again. The mutex is held during a login, so that only one login runs at
+    /// a time.
     refusal: Arc<Mutex<Option<(RequestError, Deadline)>>>,
 }
 
@@ -60,7 +66,8 @@ impl Login {
     pub(crate) fn new(options: &EtcdOptions) -> Arc<Self> {
         Arc::new(Self {
             user: options.user.clone(),
-            // A pipe can be read only once.
+            // Only a regular file is read again for later logins, because a pipe can be read only
+            // once.
             password_file: options.password_file.clone().filter(|file| file.is_file()),
             timeout: options.timeout / 2,
             token: RwLock::default(),
@@ -70,8 +77,8 @@ impl Login {
         })
     }
 
-    /// A client with its own connection, which it opens when it is first used. Each request has the
-    /// newest token.
+    /// A client with its own connection, which it opens when it is first used. It adds the newest
+    /// token to each request, so it keeps working after another login.
     pub(crate) async fn client(self: &Arc<Self>, endpoint: &Endpoint) -> Result<Client, Error> {
         let login = Arc::clone(self);
         let channel = endpoint
@@ -92,9 +99,10 @@ impl Login {
         .await
     }
 
-    /// Sends a request. If etcd refuses the token, logs in and sends it again.
+    /// Sends a request. If etcd refuses the token, logs in and sends the request again.
     ///
-    /// All requests wait for the same login, so that goes only to a member that has just replied.
+    /// All requests wait for the same login, so a login at a hanging member would block them all. A
+    /// login is therefore sent to a member only after another request to that member has returned.
     pub(crate) async fn call<T, F>(
         self: &Arc<Self>,
         client: &Client,
@@ -106,7 +114,9 @@ impl Login {
         if let Some(user) = &self.user {
             let count = self.count.load(Ordering::Acquire);
             match count {
-                // Without a token, etcd would take the user from the client's certificate.
+                // There is no token yet. The request must wait for the login, or etcd would take
+                // the user from the client's certificate. Listing the members first shows that this
+                // member does not hang.
                 0 => drop(client.cluster_client().member_list().await),
                 _ => {
                     let result = tokio::select! {
@@ -125,9 +135,12 @@ impl Login {
         Ok(send(client.clone()).await?)
     }
 
-    /// Gets a new token for later requests if only those without one get replies. A token has an
-    /// index of etcd's log, and requests wait until a member has reached that. After a restore from
-    /// a snapshot they would wait for good.
+    /// Runs beside a request, and logs in again if requests with the token hang while a request
+    /// without it gets a reply. The new token helps later requests. This function never returns.
+    ///
+    /// A token contains an index of etcd's raft log, and a member holds back a request until it has
+    /// reached that index. After etcd is restored from a snapshot, requests with an old token would
+    /// wait forever.
     async fn renew_after_silence(
         self: &Arc<Self>,
         client: &Client,
@@ -143,7 +156,8 @@ impl Login {
         pending().await
     }
 
-    /// Logs in, unless there have been more than `count` logins meanwhile.
+    /// Logs in, unless another request has done so meanwhile. `count` is the number of logins that
+    /// the caller saw before it sent its request.
     async fn renew(
         self: &Arc<Self>,
         client: Client,
@@ -167,7 +181,8 @@ impl Login {
             }
             Some(result)
         });
-        // The request itself has changed nothing.
+        // Even if the outcome of the login is unknown, the caller's request has changed nothing.
+        // `NotReady` says so, and allows a write to be sent again.
         match task.await.ok().flatten() {
             Some(Err(RequestError::UnknownOutcome(reason))) => Err(RequestError::NotReady(reason)),
             Some(result) => result,
@@ -198,7 +213,7 @@ impl Login {
     async fn authenticate(&self, client: Client, user: User) -> Result<(), RequestError> {
         let password = self.read_password().unwrap_or(user.password);
         let token = match client.auth_client().authenticate(user.name, password).await {
-            // Then the user is ignored, as etcdctl does.
+            // This etcd needs no login, so the user is ignored, as etcdctl does.
             Err(error) if error.to_string().contains("authentication is not enabled") => None,
             reply => reply?.token().parse().ok(),
         };

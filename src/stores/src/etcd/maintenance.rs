@@ -1,5 +1,6 @@
-//! Compactions of [`EtcdClient`], and defragmentation, which returns the freed space to the file
-//! system.
+//! The requests of [`EtcdClient`] that concern old history: finding out what is compacted,
+//! compacting, and defragmenting, which returns the freed space to the file system. `compaction.rs`
+//! decides how much to compact at a time.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,18 +17,20 @@ use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::{to_signed, to_unsigned};
 use crate::etcd::transport::sleep;
 
-/// Minimum time between two checks of the members.
+/// Minimum time between two checks of whether the members need a defragmentation.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time that etcd needs to free space after it has acknowledged a compaction.
 const COMPACTION_DELAY: Duration = Duration::from_secs(2);
-/// How long to wait for a member. It continues afterwards.
+/// How long to wait for the defragmentation of one member. The member continues with it after this
+/// time-out.
 const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl EtcdClient {
-    /// The highest revision that any user has compacted, or 0. etcd reports it only to a watch that
-    /// starts below it.
+    /// The highest revision that any application has compacted, or 0. etcd has no request for this
+    /// number, but reports it when it cancels a watch that starts below it.
     pub(crate) async fn compacted_revision(&self) -> Result<Revision, StoreError> {
-        // etcd still serves reads at the compacted revision, but not below it.
+        // etcd refuses reads below the compacted revision. So if revision 1 is readable, no history
+        // has been deleted, and the watch below would never be cancelled.
         if self.is_readable(1).await? {
             return Ok(0);
         }
@@ -87,8 +90,8 @@ impl EtcdClient {
     /// after a compaction. etcd reuses the space that a compaction frees, but its file only shrinks
     /// when it is defragmented.
     ///
-    /// A member processes no requests in the meantime. So the members are defragmented rarely, one
-    /// after the other, while requests go to the next one.
+    /// A member processes no requests while it is defragmented. So this is done rarely and to one
+    /// member at a time, and our requests go to the next member meanwhile.
     pub(crate) async fn defragment_if_due(&self) {
         let Ok(mut next_check) = self.next_size_check.try_lock() else {
             return;
@@ -98,7 +101,7 @@ impl EtcdClient {
             return;
         }
         sleep(COMPACTION_DELAY).await;
-        // The current member is the last one.
+        // The member that currently gets our requests is defragmented last.
         let count = self.members.count();
         let current = self.members.current();
         for step in 1..=count {
@@ -118,7 +121,8 @@ impl EtcdClient {
         let member = self.members.get(index);
         let status = async {
             let client = member.client().await?;
-            // Unlike the status, a read makes sure that this member accepts the token.
+            // Read a key first, which logs in again if this member does not accept the token.
+            // Asking for the status would not reveal an invalid token.
             let read = |client| async move {
                 kv_client(&client)
                     .get(self.namespace.with_prefix(b""), None)
@@ -151,7 +155,8 @@ impl EtcdClient {
     }
 }
 
-/// Whether a file is large and less than half in use. Old releases of etcd report 0 bytes in use.
+/// Whether a member's file is larger than `min_file_bytes` and less than half in use. Old releases
+/// of etcd always report 0 bytes in use, so 0 counts as unknown, and such a member is left alone.
 pub const fn should_defragment(size: u64, in_use: u64, min_file_bytes: u64) -> bool {
     size > min_file_bytes && in_use > 0 && in_use < size / 2
 }

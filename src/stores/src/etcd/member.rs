@@ -1,4 +1,6 @@
-//! [`Member`]: one member of etcd, and the connection to it.
+//! [`Member`] is the connection to one server of an etcd cluster. It reads the TLS files again when
+//! it opens a connection and after an error, so that certificates can be replaced without a
+//! restart. `members.rs` chooses the member that gets a request.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,10 +22,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 
-/// The authorities, the client's certificate and its key.
+/// The contents of the three TLS files: the trusted authorities, the client's certificate and its
+/// private key. Each is `None` if the options name no such file.
 type PemFiles = [Option<Vec<u8>>; 3];
 
-/// One member and the connection to it.
+/// One server of an etcd cluster, with the connection that requests to it share.
 pub(crate) struct Member {
     /// Host and port.
     pub name: String,
@@ -40,7 +43,7 @@ struct Connection {
 }
 
 impl Member {
-    /// Does not connect yet.
+    /// Checks the address and the TLS files. The connection is opened only by the first request.
     pub(crate) fn new(
         name: &str,
         options: &EtcdOptions,
@@ -97,7 +100,8 @@ impl Member {
         F: Future<Output = Result<T, Error>>,
     {
         let result = self.login.call(client, send).await;
-        // A client reconnects by itself, but with the certificates that it began with.
+        // The error may be due to a certificate that has been replaced. A client reconnects by
+        // itself, but always with the certificates that it began with.
         if result.is_err() {
             self.reload_files();
         }
@@ -106,7 +110,7 @@ impl Member {
 
     /// Uses the TLS files for further requests if they have changed and are valid.
     fn reload_files(&self) {
-        // A pipe can be read only once.
+        // Only regular files are read again, because a pipe can be read only once.
         if paths(&self.options)
             .into_iter()
             .flatten()
@@ -161,7 +165,8 @@ fn endpoint(
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(PING_INTERVAL)
-        // Long, because on a slow link the reply to a ping waits behind those to requests.
+        // A ping gets as much time as a request, because on a slow link its reply queues behind the
+        // replies to requests.
         .keep_alive_timeout(timeout)
         .keep_alive_while_idle(false);
     match tls {
@@ -174,7 +179,6 @@ fn paths(options: &EtcdOptions) -> [Option<&PathBuf>; 3] {
     [&options.cacert, &options.cert, &options.key].map(Option::as_ref)
 }
 
-/// Reads the TLS files.
 pub(crate) fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> {
     let read = |path: &PathBuf| {
         let cannot_read =

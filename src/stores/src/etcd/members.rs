@@ -1,4 +1,9 @@
-//! [`Members`]: sends requests to a member of etcd that replies.
+//! [`Members`] chooses the member of etcd that gets a request, and tries other members if that one
+//! fails or is slow. This keeps renewals going while a member is down.
+//!
+//! Requests go to the *current* member first, which is normally the last one that replied. A
+//! request that is safe to repeat is also *hedged*: if the reply takes too long, the request goes
+//! to the next member too, and the first reply counts.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -21,8 +26,9 @@ use crate::etcd_options::EtcdOptions;
 /// First and maximum delay before members that can't process requests are tried again.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The delay between attempts is the age of the request divided by this. An exponential back-off
-/// would add up to the length of an election to it, which is more than the leases have left.
+/// The delay between two attempts is the age of the request divided by this number, so the client
+/// notices soon when etcd has elected a new leader. An exponential back-off could wait as long
+/// again as the election took, and the leases would expire meanwhile.
 const AGE_PER_DELAY: u32 = 16;
 /// Minimum of [`Members::hedge_delay`].
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
@@ -32,10 +38,11 @@ const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
 pub(crate) enum RetryPolicy {
     /// A read, or a write that changes nothing when it is repeated.
     Repeatable,
-    /// A repeatable request that must find out soon when etcd works again. It is hedged at short
-    /// intervals.
+    /// A repeatable request that must find out soon when etcd works again. While it has no reply,
+    /// it is sent to one member after the other at short intervals.
     Probe,
-    /// Any other write.
+    /// A write that must not be applied twice. It is sent again only if it has certainly changed
+    /// nothing.
     NonRepeatable,
 }
 
@@ -48,7 +55,8 @@ pub(crate) struct Members {
     timeout: Duration,
     /// Smoothed latency of replies in microseconds; 0 before the first one.
     latency: AtomicU64,
-    /// The cluster's lease interval, milliseconds.
+    /// The cluster's lease interval in milliseconds. With short leases, the delays before another
+    /// member is tried shrink too.
     lease_interval_ms: AtomicU64,
 }
 
@@ -123,7 +131,8 @@ impl Members {
             .store(interval.millis(), Ordering::Relaxed);
     }
 
-    /// A fixed time, which is shorter for short leases.
+    /// Scales a constant delay to the cluster's lease interval. It is unchanged for leases of at
+    /// least [`SHORT_LEASE`], and shorter in proportion below that.
     pub(crate) fn scaled(&self, time: Duration) -> Duration {
         let interval = Duration::from_millis(self.lease_interval_ms.load(Ordering::Relaxed));
         scaled(time, interval).ceil_millis()
@@ -139,7 +148,8 @@ impl Members {
         self.current.store(index, Ordering::Relaxed);
     }
 
-    /// Sends a request, see [`attempt`](Self::attempt).
+    /// Sends a request with `send`, and tries further members as [`attempt`](Self::attempt)
+    /// describes. It normally uses the connection that all requests to a member share.
     pub(crate) async fn call<T, F>(
         &self,
         policy: RetryPolicy,
@@ -154,8 +164,9 @@ impl Members {
             if !is_repeated {
                 return member.call(&member.client().await?, send).await;
             }
-            // The shared connection is slow or dead. A new one replaces it only if it replies
-            // first: otherwise all further requests would wait for handshakes.
+            // An earlier attempt has had no reply, so the shared connection is slow or dead. Try a
+            // new connection, but share it only once it has replied. Otherwise all further requests
+            // to a slow etcd would wait for handshakes.
             let client = member.connect().await?;
             let reply = member.call(&client, send).await;
             if !matches!(
@@ -170,8 +181,8 @@ impl Members {
     }
 
     /// Calls `start` with one member after the other until a request succeeds or the time-out has
-    /// passed. The second argument is true if a new connection is due, because an earlier request
-    /// to the same member is still pending.
+    /// passed. The second argument of `start` is true if it should open a new connection, because
+    /// this member has been tried before and an attempt is still without a reply.
     ///
     /// Repeatable requests are hedged: without a reply after [`hedge_delay`](Self::hedge_delay),
     /// the request also goes to the next member, and the first reply counts. Other requests are
@@ -209,7 +220,8 @@ impl Members {
                     debug!("request to etcd member {} failed: {error:?}", self.get(index).name);
                     match &error {
                         RequestError::Unreachable(_) => unreachable_in_a_row += 1,
-                        // The current member is the one that has replied to the later write.
+                        // Don't switch to another member: a write counts as lost only because the
+                        // current member has just answered a later write.
                         RequestError::LostWrite(_) => return Err(error),
                         RequestError::UnknownOutcome(_) if !is_repeatable => {
                             self.switch_from(index);
@@ -256,6 +268,9 @@ impl Members {
         if let Some(error) = last_error.filter(|_| pending.is_empty()) {
             return Err(error);
         }
+        // The time-out has passed with an attempt still unanswered. The connection may be dead
+        // without having been closed, so the next request gets a new one, and starts at another
+        // member.
         let member = self.get(first);
         member.set_client(None);
         self.switch_from(first);

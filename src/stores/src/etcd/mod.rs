@@ -1,5 +1,9 @@
-//! [`EtcdStore`], a metastorage in etcd, which other applications may also use. Revisions are
-//! etcd's: they count the changes of all users, so there are gaps between ours.
+//! [`EtcdStore`], a metastorage in etcd, for drivers that run in several processes. Other
+//! applications may use the same etcd. The revisions are etcd's own and count their changes too, so
+//! ours are not consecutive.
+//!
+//! The store is a blocking wrapper around the asynchronous client in `client.rs`. Requests go
+//! through `members.rs`, which chooses a member of etcd and retries.
 
 mod client;
 mod compaction;
@@ -35,8 +39,9 @@ use crate::etcd::watch::EtcdWatch;
 use crate::etcd_options::EtcdOptions;
 
 /// A store in etcd. Its methods block the thread until etcd replies or [`EtcdOptions::timeout`] has
-/// passed; some make a second request to find the reason of an error. They panic in an asynchronous
-/// task, except in `block_in_place` or `spawn_blocking`.
+/// passed. Some methods make a second request to find the reason of an error, and can then take
+/// longer. All methods panic in an asynchronous task, except inside `block_in_place` or
+/// `spawn_blocking`.
 pub struct EtcdStore {
     client: Arc<EtcdClient>,
     quota: QuotaMonitor,

@@ -1,4 +1,6 @@
-//! [`Namespace`], which adds our key prefix to keys and removes it, and conversions of revisions.
+//! Translates between our keys and etcd's. A cluster keeps all its keys below one prefix, so that
+//! it can share an etcd: [`Namespace`] adds that prefix to requests and removes it from replies.
+//! etcd's revisions are signed, and are converted here too.
 
 use etcd_client::{GetOptions, KeyValue};
 use leasehold_metastorage::store::{Bytes, Entry, Revision, prefix_end};
@@ -13,7 +15,7 @@ impl Namespace {
         Self(format!("{prefix}/").into_bytes())
     }
 
-    /// The prefixes around this one, each with the slash that follows it.
+    /// The shorter prefixes that contain this one, such as `a/` and `a/b/` for `a/b/c/`.
     pub(crate) fn outer_prefixes(&self) -> impl Iterator<Item = &[u8]> {
         let prefixes = (1..self.0.len()).filter_map(|length| self.0.get(..length));
         prefixes.filter(|prefix| prefix.ends_with(b"/"))
@@ -24,7 +26,8 @@ impl Namespace {
         [&self.0, key].concat()
     }
 
-    /// The exclusive end of a range. `None`: the end of the namespace.
+    /// The exclusive end of a range as a key of etcd. If `end` is `None`, the range goes to the end
+    /// of the namespace.
     pub(crate) fn range_end(&self, end: Option<&[u8]>) -> Vec<u8> {
         match end {
             Some(end) => self.with_prefix(end),

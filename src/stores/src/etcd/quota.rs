@@ -1,7 +1,8 @@
-//! [`QuotaMonitor`]: how much of etcd's quota is used.
+//! [`QuotaMonitor`] finds out how much of etcd's quota is used. etcd refuses all writes at its
+//! quota, including renewals, so the driver deletes history early when etcd fills up.
 //!
-//! The status of a member has the size of its database. Before etcd 3.6, only its metrics have the
-//! quota.
+//! A member reports the size of its database in its status. Since etcd 3.6 the status has the quota
+//! too. With older versions, the quota is read from the member's `/metrics` page.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ struct State {
 }
 
 impl QuotaMonitor {
-    /// The usage of the current member; `None` if it does not report it. Blocks.
+    /// Asks the member of etcd that currently gets our requests how much of its quota is used, and
+    /// warns if that is a lot. `None` if the member does not report it. Blocks.
     pub(crate) fn read(&self, client: &EtcdClient) -> Option<QuotaUsage> {
         let status = client
             .members
@@ -135,7 +137,8 @@ fn read_metrics(endpoint: &Endpoint) -> Option<String> {
         let read = async { timeout(METRICS_TIMEOUT, get_with_tls(endpoint, uri)).await };
         return runtime().ok()?.block_on(read).ok()?;
     }
-    // Without TLS, etcd takes each connection with HTTP/2 for gRPC.
+    // Without TLS, etcd treats every HTTP/2 connection as gRPC. So the metrics need an HTTP/1
+    // client.
     let request = ureq::get(uri)
         .config()
         .proxy(None)

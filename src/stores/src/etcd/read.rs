@@ -9,7 +9,8 @@ use crate::etcd::error::RequestError;
 use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::to_signed;
 
-/// Number of keys in a page. Almost all keys are size records or their buckets, below 200 bytes.
+/// Number of keys that one request reads. This keeps a reply small, because almost all values are
+/// size records or sums of them, with less than 200 bytes each.
 const PAGE_KEYS: usize = 2_000;
 
 impl EtcdClient {
@@ -31,7 +32,8 @@ impl EtcdClient {
         loop {
             match self.read_pages(range).await {
                 Ok(entries) => return Ok(entries),
-                // Between two pages another user has compacted the revision that was the latest.
+                // The read began at the latest revision, but that was compacted between two pages.
+                // The caller named no revision, so start again at the new latest one.
                 Err(RequestError::Compacted) if range.at.is_none() => {}
                 Err(error) => {
                     return Err(self.revision_error(error, range.at.unwrap_or(0)).await);
@@ -47,7 +49,8 @@ impl EtcdClient {
         let is_descending = range.reverse && range.limit.is_some();
         let mut end = self.namespace.range_end(range.end.as_deref());
         let mut start = self.namespace.with_prefix(&range.start);
-        // In etcd 0 means the latest revision, and the empty store has revision 1.
+        // Our revision 0 is the empty store. In etcd that is revision 1, and 0 would mean the
+        // latest revision.
         let mut at = range.at.map(|at| at.max(1));
         let mut entries: Vec<Entry> = Vec::new();
         loop {
@@ -88,8 +91,8 @@ impl EtcdClient {
         Ok(entries)
     }
 
-    /// Another prefix inside or around the own that has one of these keys, with the slash that
-    /// follows it.
+    /// Looks for another cluster whose prefix is nested with ours, as `prod/` and `prod/test/` are.
+    /// A prefix counts as a cluster if one of `keys` exists below it. The result ends with a slash.
     pub(crate) async fn find_nested_prefix(
         &self,
         keys: &[&[u8]],
@@ -101,7 +104,8 @@ impl EtcdClient {
                     .await
                 {
                     Ok(found) if !found.is_empty() => return Ok(Some(prefix.to_vec())),
-                    // The user may have a permission only for the own prefix.
+                    // A refusal is no error, because the etcd user may have permission only for our
+                    // own prefix.
                     Ok(_) | Err(RequestError::Rejected(_)) => {}
                     Err(error) => return Err(self.read_error(error)),
                 }

@@ -17,10 +17,12 @@ use crate::etcd::error::RequestError;
 use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::to_signed;
 
-/// The key of a cluster is this text and its prefix.
+/// The key in which a cluster announces the history that it needs is this text, followed by the
+/// cluster's prefix.
 const KEY_PREFIX: &str = "leasehold-retention:";
 
-/// Writes the key of one cluster, and reads those of the others.
+/// Announces in a key of etcd how much history this cluster needs, and reads the announcements of
+/// the other clusters.
 pub(crate) struct RetentionKeys {
     own_key: String,
     has_logged_refusal: AtomicBool,
@@ -46,7 +48,9 @@ impl RetentionKeys {
     ) -> Result<Revision, StoreError> {
         let entries = match self.read_and_write(client, from, valid_for).await {
             Ok(entries) => entries,
-            // Without any compaction, the history would fill etcd.
+            // etcd refuses access to these keys, for example because the user lacks the permission.
+            // Carry on as if there were no other cluster, because without any compaction the
+            // history would fill etcd.
             Err(RequestError::Rejected(error)) => {
                 if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
                     warn!(
@@ -74,7 +78,8 @@ impl RetentionKeys {
         Ok(oldest)
     }
 
-    /// Reads the keys of all clusters, and then replaces the own one.
+    /// Reads the retention keys of all clusters, and then sets ours to `from`. Returns the keys as
+    /// they were before that write.
     async fn read_and_write(
         &self,
         client: &EtcdClient,
@@ -107,11 +112,13 @@ impl RetentionKeys {
             .find(|entry| entry.key() == self.own_key.as_bytes())
         {
             let revoke = members.call(RetryPolicy::Repeatable, |client| async move {
-                // The lease may have just expired, and that error would be retried.
+                // The old etcd lease may have just expired. That error is dropped here, or `call`
+                // would keep retrying the request.
                 let _ = client.lease_client().revoke(old.lease()).await;
                 Ok(())
             });
-            // The old lease has no key any more, and would also expire by itself.
+            // A failure does no harm: the old etcd lease has no key any more, and expires by
+            // itself.
             let _ = revoke.await;
         }
         Ok(entries)

@@ -1,4 +1,4 @@
-//! Converts transactions to those of etcd and etcd's replies back.
+//! Converts our transactions into etcd's form for `client.rs`, and etcd's replies back.
 //!
 //! etcd allows 128 operations in a transaction (`--max-txn-ops`), but counts each nesting level by
 //! itself. So a longer branch is sent as groups, each a nested transaction without conditions.
@@ -10,13 +10,14 @@ use leasehold_metastorage::store::{
 
 use crate::etcd::namespace::{Namespace, to_signed};
 
-/// Maximum number of conditions, and of operations at one level.
+/// etcd's default for `--max-txn-ops`. It limits the conditions of a transaction, and the
+/// operations of a branch at each level of nesting.
 pub(crate) const MAX_TXN_OPS: usize = 128;
 
-/// Operations in a group. 64 groups of 64 are the 4,096 operations that a transaction may have.
+/// Number of operations in each nested transaction, if a branch is too long for etcd and has to be
+/// split. 64 such groups of 64 hold the 4,096 operations that a transaction may have.
 const OPS_PER_GROUP: usize = MAX_TXN_OPS / 2;
 
-/// Converts a transaction for etcd.
 pub(crate) fn build_txn(namespace: &Namespace, transaction: &Transaction) -> Txn {
     let conditions = transaction.conditions.iter();
     let conditions = conditions.map(|condition| match condition {
@@ -57,12 +58,12 @@ fn build_branch(namespace: &Namespace, ops: &[Op]) -> Vec<TxnOp> {
         .collect()
 }
 
-/// Results of a transaction's operations.
+/// What a transaction has read and changed, according to etcd's reply.
 #[derive(Debug, Default)]
 pub(crate) struct OpResults {
     /// Results of the read operations.
     pub reads: Vec<Option<Entry>>,
-    /// Keys that were changed.
+    /// The keys that were put, and the deleted keys that had existed.
     pub changed_keys: Vec<Bytes>,
 }
 

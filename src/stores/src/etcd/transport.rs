@@ -1,4 +1,6 @@
-//! The runtime for requests to etcd, and a request that finds out etcd's limit for requests.
+//! The Tokio runtime on which the blocking store runs its requests to etcd, and the raw HTTP/2
+//! requests that the etcd client library does not offer. One of these finds out how large a request
+//! may be, which limits the size of a batch.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -62,7 +64,7 @@ pub(crate) async fn send(
 /// as soon as it reads a larger length at the start of a message. So this sends a header that
 /// announces 2 GB, and nothing else.
 pub(crate) async fn probe_request_limit(endpoint: &Endpoint) -> Option<u64> {
-    /// Not compressed, with a length of 0x7F7F7F7F bytes.
+    /// The header of a gRPC message that is not compressed and claims to have 0x7F7F7F7F bytes.
     const OVERSIZED_HEADER: &str = "\0\x7f\x7f\x7f\x7f";
 
     let uri = endpoint.uri().to_string();
@@ -75,7 +77,7 @@ pub(crate) async fn probe_request_limit(endpoint: &Endpoint) -> Option<u64> {
     let (head, mut body) = send(endpoint, request).await.ok()?.into_parts();
     let mut status = Status::from_header_map(&head.headers);
     while status.is_none() {
-        // With TLS the status follows the body.
+        // With TLS, the gRPC status is not in the headers, but in the trailers after the body.
         let trailers = body.frame().await?.ok()?.into_trailers();
         status = trailers.ok().as_ref().and_then(Status::from_header_map);
     }

@@ -1,4 +1,6 @@
-//! [`EtcdWatch`], and the task that receives its events from etcd.
+//! Watches on etcd. A background task, [`EventReceiver`], reads a stream of events from one member.
+//! If the stream breaks or hangs, the task opens a new one at the next revision, so that no event
+//! is lost or repeated. [`EtcdWatch`] hands the events to the blocking caller.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,28 +22,34 @@ use crate::etcd::namespace::{Namespace, to_signed, to_unsigned};
 use crate::etcd::transport::{block_on, runtime, sleep};
 use crate::retry::Backoff;
 
-/// Number of events that the task receives ahead. Then it waits for the watch's user.
+/// How many events the background task buffers. When the buffer is full, the task waits until the
+/// caller of the watch takes an event.
 const MAX_BUFFERED_EVENTS: usize = 16;
 /// First and maximum delay before a broken stream is opened again.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Silence after which the task checks that the member still replies.
+/// If a watch's stream is silent for this long, the background task checks that the member still
+/// replies.
 const MAX_SILENCE: Duration = Duration::from_secs(1);
 
-/// A watch of the keys with a prefix. While no member replies it has no events, and then continues.
+/// A watch of the keys with a prefix. If etcd is unreachable, the watch returns no error: it has no
+/// events for that time, and delivers them when etcd is back.
 pub(crate) struct EtcdWatch {
     client: Arc<EtcdClient>,
     prefix: Bytes,
     /// First revision that was not returned yet.
     next: Revision,
-    /// Revision of the last put before the watch was created.
+    /// The revision of the last put to a watched key before the watch was created. Events up to
+    /// this revision are known to exist, so the watch waits for them even with a zero time-out.
     initial_revision: Revision,
-    /// Whether an expected event was late. Then `next` no longer waits for expected events.
+    /// Whether the watch has waited in vain for an event that is known to exist. Until an event
+    /// arrives, it then keeps to the caller's time-out, so that not every poll blocks while etcd
+    /// is down.
     is_late: bool,
     events: mpsc::Receiver<Result<WatchEvent, StoreError>>,
     /// Why there are no more events.
     error: Option<StoreError>,
-    /// Contains the task, which ends with the watch.
+    /// The background task that receives the events. Dropping the set aborts it.
     _task: JoinSet<()>,
 }
 
@@ -63,7 +71,8 @@ impl EtcdWatch {
             client.last_put_revision(prefix).await
         })?;
         if compacted >= next {
-            // etcd has these changes again: it was restored from a snapshot.
+            // This process has compacted that revision, yet etcd has it. So etcd was restored from
+            // a snapshot, and the remembered compaction would wrongly fail the new watch.
             let _ = known_compacted.compare_exchange(
                 compacted,
                 0,
@@ -93,15 +102,16 @@ impl EtcdWatch {
         })
     }
 
-    /// Whether an event exists that the task has not received yet: one from before the watch was
-    /// created, or a write of this process.
+    /// Whether an event is known to exist that this watch has not returned yet. That is a put from
+    /// before the watch was created, or a write of this process.
     fn expects_event(&self) -> bool {
         let writes = &self.client.recent_writes;
         self.next <= self.initial_revision || writes.has_write_since(&self.prefix, self.next)
     }
 
     fn on_event(&mut self, event: WatchEvent) -> Result<WatchEvent, StoreError> {
-        // The event is available, but the contract requires an error.
+        // The event may have been buffered before this process compacted its revision. All stores
+        // must fail a watch at a compacted revision, so the event is not returned.
         let compacted = self.client.known_compacted.load(Ordering::Relaxed);
         if event.revision <= compacted {
             let wanted = self.next;
@@ -146,7 +156,8 @@ struct EventReceiver {
 }
 
 impl EventReceiver {
-    /// Forwards all events until the next one is compacted.
+    /// Forwards the events to the watch, and opens the stream again whenever it ends or breaks.
+    /// Returns only if the next revision has been compacted.
     async fn run(mut self) {
         let mut retries = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut logged = None;
@@ -176,7 +187,8 @@ impl EventReceiver {
     /// Opens a stream at the first member that replies.
     async fn open_stream(&self) -> Result<WatchStream, StoreError> {
         let client = &self.client;
-        // etcd would accept a watch from the compacted revision, but without its deletions.
+        // etcd would accept a watch that starts exactly at the compacted revision, but would leave
+        // out the deletions of that revision. So check first that it is not compacted.
         client.check_has_changes(self.next).await?;
         let options = WatchOptions::new()
             .with_range(
@@ -192,7 +204,8 @@ impl EventReceiver {
                 let key = key.clone();
                 let options = options.clone();
                 async move {
-                    // A connection of its own: unread events would otherwise block other replies.
+                    // Each watch gets its own connection. On the shared one, events that are not
+                    // read yet would block the replies to other requests.
                     let connection = member.connect().await?;
                     let watches = connection.watch_client();
                     let mut watches = watches.max_decoding_message_size(usize::MAX);
@@ -212,14 +225,17 @@ impl EventReceiver {
             {
                 Ok(message) => message,
                 Err(_) => {
-                    // There are no events, or the member is slow, or it hangs.
+                    // The stream is silent: either nothing was written, or the member is slow or
+                    // hangs. A working member answers a progress request. If that answer is late,
+                    // open a second stream.
                     stream.request_progress().await.map_err(to_error)?;
                     let replacement = async {
                         sleep(client.members.hedge_delay()).await;
                         self.open_stream().await
                     };
-                    // A new stream takes several round trips, so the reply of a slow member arrives
-                    // first.
+                    // Keep whichever stream responds first. Opening a stream takes several round
+                    // trips, so a member that is only slow wins, and is not replaced again and
+                    // again.
                     tokio::select! {
                         biased;
                         message = stream.message() => message,
@@ -251,7 +267,8 @@ impl EventReceiver {
     }
 }
 
-/// The revisions in a message. etcd splits no revision over several messages.
+/// Groups the changes in a message of etcd into one event for each revision. Each event is
+/// complete, because etcd splits no revision over several messages.
 fn to_events(namespace: &Namespace, message: &WatchResponse) -> Vec<WatchEvent> {
     let mut events: Vec<WatchEvent> = Vec::new();
     for event in message.events() {
@@ -271,7 +288,8 @@ fn to_events(namespace: &Namespace, message: &WatchResponse) -> Vec<WatchEvent> 
         }
     }
     for event in &mut events {
-        // etcd sends them in the order of the transaction.
+        // A `WatchEvent` lists its changes by key, but etcd sends them in the order of the
+        // transaction.
         event.changes.sort_by(|a, b| a.key.cmp(&b.key));
     }
     events

@@ -1,9 +1,10 @@
-//! [`ChunkedValue`]: a large value in rows of its own, arranged so that sled writes it only once.
+//! Stores a large value, such as a snapshot of the leases, as **chunks** that each have a row of
+//! sled to themselves. The rows are arranged so that sled writes each chunk to disk only once.
 //!
 //! sled writes a whole page again when the page splits or merges, and after every tenth change.
 //! With chunks in consecutive rows, it would write a value more than five times. So empty rows, the
-//! **spacers**, lie between the chunks. They are inserted before a chunk and removed after it:
-//! pages split and merge only while they have no chunk.
+//! **spacers**, lie between the chunks. The spacers are inserted before their chunk and removed
+//! after it, so that pages split and merge only while they have no chunk.
 
 use std::ops::RangeInclusive;
 
@@ -15,28 +16,31 @@ use crate::sled::guarded::{GuardedDb, SledError};
 /// First byte of the row keys of chunks and spacers.
 pub(crate) const CHUNK_PREFIX: u8 = b'c';
 
-/// Size of each chunk of a value except the last, bytes. A page of more than 128 KiB, a quarter of
-/// a segment, would become a file that sled never deletes.
+/// Size of each chunk of a value except the last, in bytes. sled would put a page of more than 128
+/// KiB (a quarter of one of its segments) into a separate file, which it never deletes.
 const CHUNK_BYTES: usize = 120 << 10;
 
-/// Number of spacers before the first chunk. A page has 8 or 9 rows after a split, so the page of
-/// that chunk has no rows of the previous value, which is deleted earlier.
+/// Number of empty rows before the first chunk of a value. A page of sled has 8 or 9 rows after a
+/// split, so this keeps the rows of the previous value out of the chunk's page. That value is
+/// deleted earlier, which would make sled write the page again.
 const LEADING_SPACERS: u32 = 9;
 
-/// Number of spacers after each chunk. A page has at most 19 rows, 16 and 3 of a merged page, so
-/// never two chunks.
+/// Number of empty rows after each chunk. A page of sled has at most 19 rows (16 of its own and 3
+/// from a merged page), so it never holds two chunks.
 const SPACERS_PER_CHUNK: u32 = 18;
 
 /// The key of a chunk or spacer: the prefix, the revision u64, the slot u32, and the number of the
 /// row u32.
 pub(crate) type ChunkRow = [u8; 17];
 
-/// The location of a value in rows of its own.
+/// Where the chunks of a large value are in sled. The row of the key's version stores this in place
+/// of the value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ChunkedValue {
     /// The revision that has written the value.
     pub revision: Revision,
-    /// Index of the write in its transaction.
+    /// Tells apart the values of one revision. It is the index of the write in its transaction, or
+    /// of the entry in a restored backup.
     pub slot: u32,
     /// Length of the value in bytes.
     pub len: u32,
@@ -45,8 +49,8 @@ pub(crate) struct ChunkedValue {
 }
 
 impl ChunkedValue {
-    /// The location of a value within the limits of the store. `slot` must differ between the
-    /// values of a revision.
+    /// Describes where a value will be stored. The value must be within the store's size limit, so
+    /// that its length fits into a u32. `slot` must differ between the values of a revision.
     pub(crate) fn new(revision: Revision, slot: u32, value: &[u8]) -> Self {
         Self {
             revision,
@@ -79,8 +83,9 @@ impl ChunkedValue {
         for spacer in 0..LEADING_SPACERS {
             tree.insert(&self.row(spacer), &[])?;
         }
-        // Chunk by chunk, so that each segment has some. sled moves all pages out of a segment that
-        // is mostly free.
+        // Each chunk is inserted right after its own spacers, and not after all spacers, so that
+        // every segment of sled's file gets some chunks. A segment with only spacers would be
+        // mostly free, and sled would move all its pages elsewhere.
         for (number, chunk) in self.chunk_numbers().zip(value.chunks(CHUNK_BYTES)) {
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
                 tree.insert(&self.row(spacer), &[])?;
@@ -100,8 +105,8 @@ impl ChunkedValue {
             if is_missing {
                 break;
             }
-            // sled's cache evicts pages only after about 16,000 accesses. With one access for each
-            // chunk, it would hold 2 GB.
+            // The spacers are read only to keep sled's cache small. It evicts pages only after
+            // about 16,000 accesses, so with one access for each chunk it would grow to 2 GB.
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
                 tree.get(&self.row(spacer))?;
             }

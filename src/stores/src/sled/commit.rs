@@ -1,4 +1,6 @@
-//! [`Commit`]: the rows and large values of new revisions, before they are written.
+//! [`Commit`] turns the writes of a transaction into the rows of sled that store them.
+//! `database.rs` then writes these rows. A restore or an import collects many entries in one
+//! commit.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +11,12 @@ use crate::sled::chunks::ChunkedValue;
 use crate::sled::overlay::Overlay;
 use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 
-/// Size of the versions at which an import writes its commit, bytes. sled keeps unwritten data in
-/// memory.
+/// A restore or an import writes its commit once the versions in it reach this size, in bytes. The
+/// limit bounds the memory, because sled keeps data in memory until it is written.
 const IMPORT_COMMIT_BYTES: u64 = 256 << 10;
 
-/// Changes that become readable together.
+/// The rows that are written to sled together, for one transaction, one compaction, or one part of
+/// an import.
 #[derive(Debug, Default)]
 pub(crate) struct Commit {
     /// All rows except chunks and spacers.
@@ -21,14 +24,15 @@ pub(crate) struct Commit {
     /// The values that are stored in chunks. They must be in sled before the rows that refer to
     /// them.
     pub large_values: Vec<(ChunkedValue, Bytes)>,
-    /// The new versions.
+    /// The new versions of keys in decoded form, for the writer's cache of the latest versions.
     pub versions: Vec<KeyVersion<StoredValue>>,
-    /// The sum of their [`rows::version_bytes`].
+    /// The sum of the [`rows::version_bytes`] of `versions`.
     pub version_bytes: u64,
 }
 
 impl Commit {
-    /// Adds the event and the versions of a transaction.
+    /// Adds the rows of a transaction: the list of the keys that it changes, and a new version for
+    /// each key.
     pub(crate) fn add_revision(
         &mut self,
         revision: Revision,
@@ -42,7 +46,8 @@ impl Commit {
         }
     }
 
-    /// Adds a version. `slot` must differ between the values of a revision.
+    /// Adds one version of a key. If the value is large, `slot` becomes part of the row keys of its
+    /// chunks, so it must differ between the values of a revision.
     pub(crate) fn add_version(&mut self, key: Bytes, version: Version<Bytes>, slot: u32) {
         let revision = version.mod_revision;
         let value = version.value.map(|value| {
@@ -70,7 +75,6 @@ impl Commit {
         self.version_bytes >= IMPORT_COMMIT_BYTES
     }
 
-    /// Sets the compacted revision.
     pub(crate) fn set_compacted(&mut self, revision: Revision) {
         let record = rows::encode_number(COMPACTED_ROW, revision);
         self.rows.insert(COMPACTED_ROW, record);

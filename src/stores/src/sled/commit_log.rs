@@ -1,7 +1,10 @@
-//! [`CommitLog`]: a file that makes small commits durable until their rows are in sled.
+//! [`CommitLog`] is a write-ahead log that makes small commits, such as most renewals, durable
+//! before their rows are in sled. It is used with the option `log_small_commits`, and read again
+//! when the store is opened.
 //!
-//! sled rewrites an index page of several kB whenever a page of rows splits. Most rows of small
-//! commits are compacted within minutes, so with this file they never reach sled.
+//! Its purpose is to write fewer bytes. sled rewrites an index page of several kB whenever a page
+//! of rows splits. Most rows of small commits are compacted within minutes, so with this log they
+//! never reach sled.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -16,11 +19,13 @@ use crate::sled::error::file_error;
 use crate::sled::overlay::Overlay;
 use crate::sled::rows;
 
-/// Name of the file. Its records have the checksums of rows with this name.
+/// Name of the commit log. The name also goes into the checksum of each commit, as the key of a row
+/// goes into the checksum of that row.
 const LOG_FILE: &str = "leasehold.log";
 
-/// The commits since rows last moved to sled. Each has its length u32, the revision and the
-/// compacted revision after it u64, its [rows](Overlay::encode), and a checksum.
+/// A file with the commits whose rows are not in sled yet. Each commit consists of its length
+/// (u32), the store's revision and compacted revision after the commit (u64 each), its
+/// [rows](Overlay::encode), and a checksum.
 #[derive(Debug)]
 pub(crate) struct CommitLog {
     file: File,
@@ -28,15 +33,15 @@ pub(crate) struct CommitLog {
 }
 
 impl CommitLog {
-    /// Opens or creates the file. Returns the rows of the commits after `position`, and advances
-    /// it.
+    /// Opens or creates the file. `position` is the state that sled has. Returns the rows of all
+    /// later commits, and advances `position` to the last of them.
     ///
-    /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the
-    /// revision file shows that.
+    /// Reading stops at an invalid commit, because a crash during an append leaves one. If that
+    /// commit had been acknowledged, the caller notices the loss when it checks the revision file.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one.
-    /// No crash has these effects.
+    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one. A
+    /// crash can cause neither.
     pub(crate) fn open(
         directory: &Path,
         position: &mut Position,
@@ -54,7 +59,9 @@ impl CommitLog {
                 ),
             ))
         };
-        // The log is created before the revision file.
+        // The log is created before the revision file, so no crash leaves only the latter. The log
+        // was deleted, perhaps with acknowledged commits. See the test
+        // `damaged_commit_log_is_refused_and_left_unchanged`.
         if is_new && revision_file.exists() {
             return Err(damaged(ReasonKind::InvalidData, "is missing"));
         }
@@ -68,10 +75,14 @@ impl CommitLog {
             let mut overlay = Overlay::default();
             let mut rest = &*content;
             while let Some((after, rows, next)) = read_commit(rest) {
-                // Revisions before this one are lost.
+                // This commit does not follow the last known revision, so the revisions in between
+                // are lost. Stop here, and report the damage below.
                 if after.revision > position.revision.saturating_add(1) {
                     break;
                 }
+                // Skip commits that sled has already. They are still in the log after a crash
+                // between writing them to sled and emptying the log. See the test
+                // `logged_commits_that_sled_has_are_skipped`.
                 if after.revision > position.revision || after.compacted > position.compacted {
                     overlay.append(rows);
                     *position = after;
@@ -79,12 +90,15 @@ impl CommitLog {
                 rest = next;
             }
             let bytes = (content.len() - rest.len()) as u64;
+            // A crash can only tear the last commit. So if a newer valid commit begins anywhere in
+            // the rest, the file is damaged.
             let mut later = (0..rest.len()).filter_map(|offset| read_commit(rest.get(offset..)?));
-            let has_gap = later.any(|(after, ..)| after.revision > position.revision);
-            Ok((Self { file, bytes }, overlay, has_gap))
+            let has_lost_commit = later.any(|(after, ..)| after.revision > position.revision);
+            Ok((Self { file, bytes }, overlay, has_lost_commit))
         };
-        let (log, overlay, has_gap) = open().map_err(|error| file_error("open", &path, error))?;
-        if has_gap {
+        let (log, overlay, has_lost_commit) =
+            open().map_err(|error| file_error("open", &path, error))?;
+        if has_lost_commit {
             return Err(damaged(
                 ReasonKind::LostRevisions,
                 &format!(
@@ -108,8 +122,8 @@ impl CommitLog {
             return Ok(());
         }
         self.file.set_len(self.bytes)?;
-        // The last commit becomes readable, although its process may have been killed before the
-        // sync.
+        // Sync even if nothing was cut off. The previous process may have been killed before it
+        // synced its last commit, and that commit is about to become readable.
         self.file.sync_data()
     }
 

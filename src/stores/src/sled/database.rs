@@ -1,4 +1,12 @@
-//! [`Database`]: an open sled database with its locks, its transactions and its compaction.
+//! [`Database`] does the work behind `SledStore`: it commits transactions, answers reads, deletes
+//! compacted history, and repairs the store when it is opened after a crash.
+//!
+//! A commit is *direct* if its rows are written to sled at once. Otherwise they wait in memory, in
+//! the *overlay*, until many are moved to sled together. Such a commit is either *logged*, which
+//! means that the commit log keeps it durable, or *deferred*, which means that a crash loses it.
+//!
+//! Commits must not wait long, or leases would lapse. So long reads and deletions are divided into
+//! *slices* of about [`ROWS_PER_SLICE`] rows, between which commits can run.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -33,16 +41,19 @@ use crate::sled::space::SpaceChecker;
 /// Number of rows after which a deletion or the read of a range lets waiting commits run.
 const ROWS_PER_SLICE: usize = 2_048;
 
-/// Size of the rows and large values that are not durable in sled at which they are moved there and
-/// synced, bytes. It is far below the free space that a write needs.
+/// When the rows and large values that are not yet synced in sled reach this many bytes, they are
+/// written to sled and synced. The limit is far below the free disk space that a write requires, so
+/// they always fit.
 const MAX_DEFERRED_BYTES: usize = 4 << 20;
 
-/// Maximum size of the rows of a commit that goes to the commit log, bytes. The packing of 10
-/// minutes of size records must fit, because a larger commit moves all rows to sled, also those
-/// that it deletes.
+/// Maximum size of the rows of a commit that goes to the commit log, in bytes. A larger commit
+/// first writes all rows that wait in memory to sled, even those that it then deletes. So the limit
+/// must be high enough for the transaction in which the driver packs 10 minutes of size records
+/// into one value.
 const MAX_LOGGED_COMMIT_BYTES: usize = 64 << 10;
 
-/// Size of the commit log at which its rows move to sled, bytes. Commits wait for that.
+/// When the commit log reaches this many bytes, its rows are written to sled and the log is
+/// emptied. Commits wait meanwhile, so the log must stay small.
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
 /// An open database. The store and its watches share it.
@@ -53,48 +64,54 @@ pub(crate) struct Database {
     pub marker: StoreMarker,
     redo_file: RedoFile,
     pub durable_revision: DurableRevision,
-    /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
+    /// The latest revision and the compacted revision, between which reads are possible. A new
+    /// revision appears here once its transaction is on disk, or with `defer_sync` once it is in
+    /// the overlay.
     pub position: Monitor<Position>,
     /// The changes of the last transaction. A watch that keeps up takes them from here, and need
     /// not read their rows.
     pub last_event: Mutex<Option<WatchEvent>>,
     pub health: Health,
     /// The highest number of rows that one read, write or deletion has handled while commits had
-    /// to wait.
+    /// to wait. Tests check that it stays small.
     pub max_slice_rows: AtomicUsize,
-    /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for
-    /// at most one slice.
+    /// Held while a revision is written, or while one slice of compacted history is deleted. It is
+    /// fair, so a commit waits for at most one such slice.
     write_lock: FairMutex<Writer>,
     pub db: GuardedDb,
     /// The file that sled writes to, opened again to sync it.
     file: File,
-    /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are
-    /// deleted or move to sled.
+    /// The changes of rows that are not in sled yet, on top of which all reads run. Read-locked
+    /// while rows are read. Write-locked while changes are added or move to sled.
     overlay: RwLock<Overlay>,
-    /// The directory, if it is a temporary one. The last field: it is deleted when dropped, and
-    /// sled must be closed before.
+    /// The store's directory, if it is a temporary one. It is deleted when this field is dropped.
+    /// sled must be closed before that, so this must stay the last field.
     pub temporary_directory: Option<TempDir>,
 }
 
+/// The state that only the holder of the database's write lock may use.
 #[derive(Debug)]
 struct Writer {
     space: SpaceChecker,
     log: CommitLog,
-    /// Whether transactions are deferred. The free space was checked before the first of them.
+    /// Whether the overlay has transactions that are not durable yet (see
+    /// `SledOptions::defer_sync`). The free disk space was checked before the first of them, and
+    /// is not checked again until they are in sled.
     has_deferred: bool,
     /// Size of the large values that were inserted since the overlay last moved to sled, bytes.
     large_value_bytes: usize,
     /// The sum of the [`rows::version_bytes`] of all versions, with the changes in the overlay.
     version_bytes: u64,
-    /// The `version_bytes` for which sled's file is known to have room: see
-    /// [`Database::make_room`].
+    /// How large `version_bytes` can get without making sled's file grow, or 0 if that is unknown.
+    /// [`Database::make_room`] sets it before it deletes history on a nearly full disk.
     room_bytes: u64,
     latest: LatestVersions,
     superseded: SupersededCache,
 }
 
 impl Writer {
-    /// Takes the versions of a commit that is being written.
+    /// Moves the versions of a commit that is being written into the cache of the latest versions,
+    /// and counts their size.
     fn record_versions(&mut self, commit: &mut Commit) {
         self.version_bytes += commit.version_bytes;
         for (key, version) in commit.versions.drain(..) {
@@ -102,7 +119,8 @@ impl Writer {
         }
     }
 
-    /// Checks that the disk has space for a transaction, or that sled's file has.
+    /// Checks that a transaction may be written. Normally the disk must have enough free space.
+    /// Less is needed if the transaction can reuse the space of deleted history inside sled's file.
     fn check_space(&mut self, path: &Path, transaction: &Transaction) -> Result<(), StoreError> {
         if self.version_bytes < self.room_bytes
             && self.space.may_refill(path, transaction.size() as u64)
@@ -136,7 +154,10 @@ impl Database {
         if marker.is_suspect()
             && let Some(failed) = redo_file.read()?
         {
-            // The redo file stays until all its rows are synced, so they need no atomic batch.
+            // The last process failed while it wrote the overlay to sled, so sled may have only a
+            // part of it. Write all its rows again from the redo file. That needs no atomic batch,
+            // because the file stays until they are synced. See the test
+            // `failed_move_is_completed_from_the_redo_file`.
             failed.write_each_row(&db).map_err(read_error)?;
         }
         let rows = Rows(Tree {
@@ -185,10 +206,14 @@ impl Database {
             temporary_directory: None,
         };
         if database.marker.is_suspect() {
+            // A write failed or a restore was interrupted, so sled may have rows of a revision that
+            // was never acknowledged. See the test
+            // `incomplete_transaction_is_removed_after_a_failed_write`.
             position = database.remove_partial_write(position)?;
         }
-        // A write to sled begins with an empty log, or moves all of it. So it was complete if the
-        // log has more.
+        // If the commit log has commits that sled lacks, they are the newest ones. They don't build
+        // on a partial write, because each write to sled either starts with an empty log or
+        // includes all of the log.
         if logged.bytes() > 0 {
             position = logged_position;
         }
@@ -198,14 +223,16 @@ impl Database {
         database.durable_revision.check(position.revision)?;
         let cut = database.lock_writer()?.log.cut_invalid_end();
         cut.map_err(|error| file_error("truncate a file in", path, error))?;
-        // The large values of a commit or an import that was not completed.
+        // Chunks are inserted before the rows that refer to them, so a crash during a commit or an
+        // import can leave chunks of a revision that does not exist. See the test
+        // `value_of_an_unfinished_commit_is_removed_at_the_start`.
         chunks::remove_from(&database.db, position.revision + 1).map_err(read_error)?;
         if position.revision == 0 {
             database.lock_writer()?.version_bytes = 0;
         }
         *database.position.lock()? = position;
         if !database.logs_commits() {
-            database.write_deferred(&mut *database.lock_writer()?)?;
+            database.move_overlay_to_sled(&mut *database.lock_writer()?)?;
         }
         Ok(database)
     }
@@ -235,7 +262,7 @@ impl Database {
         Ok(writer)
     }
 
-    /// The readable revisions.
+    /// The latest revision and the compacted revision, between which reads are possible.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`] after a failed write.
@@ -257,13 +284,14 @@ impl Database {
         self.with_rows(|rows| read(rows, self.position()?))
     }
 
-    /// Lets sled read each of its pages.
+    /// Reads all rows, so that sled checks each of its pages. Fails at the first damaged page.
     pub(crate) fn check_pages(&self) -> Result<(), StoreError> {
         self.health.check_read()?;
         for row in self.db.iter() {
             let (key, _) = row.map_err(read_error)?;
             if key.first() == Some(&chunks::CHUNK_PREFIX) {
-                // This keeps sled's cache small, as in `ChunkedValue::read`.
+                // This extra access makes sled evict pages from its cache sooner.
+                // `ChunkedValue::read` explains why that is needed.
                 self.db.get(&key).map_err(read_error)?;
             }
         }
@@ -276,16 +304,17 @@ impl Database {
         key: &[u8],
         at: Option<Revision>,
     ) -> Result<Option<Entry>, StoreError> {
-        // Drivers read the cluster record twice a second. The writer's cache has it, but a read
-        // must not wait for a commit. At revision 0 the cache can have the versions of an import,
-        // which are not readable yet.
+        // Drivers read the cluster record twice a second, so try the writer's cache of the latest
+        // versions. If a commit holds the lock, read sled instead of waiting. At revision 0 the
+        // cache is not used either, because it may have versions of an unfinished import, which
+        // must not be visible yet.
         if at.is_none()
             && self.position()?.revision > 0
             && let Some(writer) = self.write_lock.try_lock()
         {
             return self.read(|rows, position| {
                 let version = writer.latest.over(*rows).newest(key, position.revision)?;
-                // A large value takes long to load.
+                // Release the write lock first, because a large value takes long to load.
                 drop(writer);
                 version.map_or(Ok(None), |version| {
                     mvcc::load_entry(rows, key.into(), &version)
@@ -295,12 +324,14 @@ impl Database {
         self.read(|rows, position| mvcc::get(rows, key, position.resolve_revision(at)?))
     }
 
-    /// Reads a range in slices, between which commits can run.
+    /// Reads a range. It releases its lock after every [`ROWS_PER_SLICE`] rows, so that a long
+    /// range does not hold up commits.
     pub(crate) fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
         loop {
             let at = self.position()?.resolve_revision(range.at)?;
             match self.range_at(range.clone(), at) {
-                // The caller wants the latest revision, which has changed.
+                // The read began at the latest revision, but that was compacted before the read
+                // ended. The caller named no revision, so start again at the new latest one.
                 Err(StoreError::Compacted { .. }) if range.at.is_none() => {}
                 result => return result,
             }
@@ -333,8 +364,8 @@ impl Database {
         Ok(entries)
     }
 
-    /// Runs a write. If the code of the store panics in it, memory and disk may differ. So the
-    /// store rejects further requests, and the panic continues.
+    /// Runs a write. If the store's own code panics in it, memory and disk may no longer agree. So
+    /// the store then rejects all further requests, and passes the panic on to the caller.
     pub(crate) fn run_write<T>(
         &self,
         write: impl FnOnce() -> Result<T, StoreError>,
@@ -386,7 +417,7 @@ impl Database {
         self.position.lock()?.revision = revision;
         self.position.notify();
         if self.is_overlay_full(&writer)? {
-            self.write_deferred(&mut writer)?;
+            self.move_overlay_to_sled(&mut writer)?;
         }
         Ok(decision.outcome)
     }
@@ -417,9 +448,10 @@ impl Database {
         Ok(self.lock_writer()?.space.is_short(&self.path))
     }
 
-    /// Compacts the history up to a revision, and lets later writes use its space although the disk
-    /// is nearly full. sled reuses that space, but does not return it to the disk. So this first
-    /// stores how much the file has held.
+    /// Compacts the history up to a revision on a nearly full disk, and lets later writes use the
+    /// space of that history. sled reuses the space inside its file, but does not return it to the
+    /// disk, so the check of the free disk space would still refuse writes. This therefore first
+    /// stores how much data the file has held, and writes are allowed up to that amount.
     pub(crate) fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         writer.space.check_compaction(&self.path)?;
@@ -429,17 +461,18 @@ impl Database {
             rows::ROOM_ROW,
             rows::encode_number(rows::ROOM_ROW, writer.room_bytes),
         );
-        self.write_deferred(&mut writer)?;
+        self.move_overlay_to_sled(&mut writer)?;
         self.write_to_sled(&mut writer, commit)?;
         drop(writer);
         self.compact(revision)
     }
 
-    /// Deletes the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`] rows are
-    /// read or deleted. Returns whether there is more.
+    /// Deletes one slice of the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`]
+    /// rows are read or deleted. Returns whether there is more.
     ///
-    /// Versions and events are deleted together, after their large values. So after a crash the
-    /// deletion continues at the first event.
+    /// The large values of a revision are deleted first. Its versions and its event, the list of
+    /// its keys, then go together. So after a crash the oldest remaining event shows where to
+    /// continue.
     pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
         let obsolete = self.read(|rows, position| {
@@ -467,11 +500,13 @@ impl Database {
             // Wait for the reads that began before the compaction, because they may still need
             // these values.
             drop(self.overlay.write().map_err(|_| poisoned_error())?);
-            // sled must have the compacted revision before it loses a value that was readable.
+            // Large values are removed from sled at once. If the new compacted revision is still
+            // only in the overlay, write it to sled first. Otherwise a crash could make revisions
+            // readable again whose values are gone.
             let is_deferred =
                 |rows: &Rows<'_>| Ok(rows.0.overlay.inserted().contains_key(rows::COMPACTED_ROW));
             if self.with_rows(is_deferred)? {
-                self.write_deferred(writer)?;
+                self.move_overlay_to_sled(writer)?;
             }
         }
         for chunked in obsolete.large_values {
@@ -485,11 +520,12 @@ impl Database {
         let fills_slice = overlay.removed_count() >= ROWS_PER_SLICE;
         drop(overlay);
         writer.version_bytes = writer.version_bytes.saturating_sub(obsolete.version_bytes);
-        // The deletions move to sled with later commits. On a full disk there are none.
+        // The deletions can wait in the overlay if later commits will take them to sled. That does
+        // not happen if commits bypass the overlay, or if a full disk has stopped them.
         let has_later_commits = self.options.defer_sync
             || (self.logs_commits() && writer.space.check_write(&self.path).is_ok());
         if fills_slice || !has_later_commits {
-            self.write_deferred(writer)?;
+            self.move_overlay_to_sled(writer)?;
         }
         Ok(())
     }
@@ -504,8 +540,9 @@ impl Database {
         self.options.log_small_commits && !self.options.defer_sync
     }
 
-    /// Moves all rows to sled. Logged ones stay in the log if the disk is almost full. A temporary
-    /// database needs nothing, because it is deleted.
+    /// Writes the overlay to sled before the store is dropped. If the disk is almost full, logged
+    /// commits stay in the commit log instead. A temporary database is left as it is, because it is
+    /// about to be deleted.
     pub(crate) fn close(&self) -> Result<(), StoreError> {
         if self.temporary_directory.is_some() {
             return Ok(());
@@ -515,10 +552,12 @@ impl Database {
         }
         let mut writer = self.lock_writer()?;
         writer.space.check_compaction(&self.path)?;
-        self.write_deferred(&mut writer)
+        self.move_overlay_to_sled(&mut writer)
     }
 
-    /// Writes and syncs a commit, or defers that.
+    /// Stores a commit, after which the store is at the position `after`. Depending on the options
+    /// and its size, the commit is synced in sled, synced in the commit log, or only kept in
+    /// memory.
     fn commit(
         &self,
         writer: &mut Writer,
@@ -527,7 +566,7 @@ impl Database {
     ) -> Result<(), StoreError> {
         let is_logged = self.logs_commits() && commit.rows.bytes() <= MAX_LOGGED_COMMIT_BYTES;
         if !is_logged && !self.options.defer_sync {
-            self.write_deferred(writer)?;
+            self.move_overlay_to_sled(writer)?;
             return self.write_to_sled(writer, commit);
         }
         writer.large_value_bytes += self.insert_large_values(&commit)?;
@@ -567,17 +606,20 @@ impl Database {
     /// Makes all deferred writes durable.
     pub(crate) fn sync_deferred(&self) -> Result<(), StoreError> {
         if self.options.defer_sync {
-            self.write_deferred(&mut *self.lock_writer()?)
+            self.move_overlay_to_sled(&mut *self.lock_writer()?)
         } else {
             Ok(())
         }
     }
 
-    /// Writes one batch: no part of the deferred writes is a valid state, as they lack the rows
-    /// that are compacted.
-    fn write_deferred(&self, writer: &mut Writer) -> Result<(), StoreError> {
-        // After a failure the next start applies the redo file, which must not refer to lost
-        // values.
+    /// Writes all changes in the overlay to sled, syncs them, and empties the commit log.
+    ///
+    /// The changes must go into one write batch. They can't be split by revision, because rows that
+    /// were compacted while they were in the overlay are gone, so only the final state is complete.
+    fn move_overlay_to_sled(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        // If the write below fails, the next start applies the redo file, whose rows refer to the
+        // large values. So these must be on disk first. Without `defer_sync`, each commit has
+        // synced its own.
         if std::mem::take(&mut writer.large_value_bytes) > 0 && self.options.defer_sync {
             self.sync()?;
         }
@@ -598,7 +640,8 @@ impl Database {
         Ok(())
     }
 
-    /// Writes and syncs a part of an import.
+    /// Writes and syncs one part of a restore or of an imported history. It does not advance the
+    /// readable revision, which the caller does after the last part.
     pub(crate) fn write(&self, commit: Commit) -> Result<(), StoreError> {
         self.run_write(|| {
             let mut writer = self.lock_writer()?;
@@ -634,9 +677,9 @@ impl Database {
     }
 
     fn record_write_error(&self, error: SledError) -> StoreError {
-        // The next start needs the marker and the redo file to repair a partial write, also after a
-        // crash of the machine. The disk has just failed, so each step is tried even if the
-        // previous step fails.
+        // sled may have kept a part of the failed write. The next start repairs that if it finds
+        // the suspect marker and the redo file, so both must survive a crash of the machine. The
+        // disk has just failed, so each step is tried even if the previous step fails.
         let _ = self.marker.set_suspect(true);
         let _ = self.redo_file.sync();
         let _ = sync_directory(&self.path);
@@ -657,8 +700,8 @@ impl Database {
         let synced = self.file.sync_all();
         synced.map_err(|error| file_error("sync", &self.path, error))?;
         self.marker.set_suspect(false)?;
-        // Otherwise a crash could bring back the marker, and the redo file would be applied over
-        // later writes.
+        // Without this sync, a crash could undo the renaming of the marker. The next start would
+        // then apply the redo file over later writes.
         sync_directory(&self.path)?;
         Ok(position)
     }
@@ -684,8 +727,8 @@ impl Database {
         }
     }
 
-    /// Deletes the events and versions after a revision. An interrupted deletion is repeated,
-    /// because the marker is still suspect.
+    /// Deletes the rows of all revisions after `position`, except for chunks. If this is
+    /// interrupted, the next start repeats it, because the store is still marked as suspect.
     fn delete_after(&self, position: Position) -> Result<(), StoreError> {
         let next = position.revision + 1;
         let versions = rows::version_prefix(&[])..rows::versions_end();
@@ -737,7 +780,8 @@ mod tests {
         let (sender, deleted) = mpsc::channel();
         let entry = thread::scope(|scope| {
             database.read(|rows, _| {
-                // A compaction ends with these two steps.
+                // Do what the end of a compaction does, while this read is still running: publish
+                // the compacted revision, and delete the history.
                 database.position.lock()?.compacted = 2;
                 scope.spawn(|| sender.send(database.delete_slice()));
                 assert!(deleted.recv_timeout(Duration::from_millis(200)).is_err());
@@ -764,7 +808,8 @@ mod tests {
         assert!(error.contains("leasehold has panicked"), "{error}");
     }
 
-    /// sled keeps the rows of a batch that it had inserted before the panic.
+    /// If sled panics in a write batch, it keeps the rows that it has already inserted. So the
+    /// store must be marked for a repair at the next start.
     #[test]
     fn panic_of_sled_in_a_write_makes_the_store_suspect() {
         let directory = tempfile::tempdir().unwrap();

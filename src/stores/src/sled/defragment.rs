@@ -22,18 +22,20 @@ use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 /// The directory in which the new file is written.
 const COPY_DIRECTORY: &str = "leasehold.defragment";
 
-/// A file counts as mostly free if it is larger than this many times its versions, plus
-/// [`MIN_FILE_BYTES`].
+/// sled's file counts as mostly free if it is larger than this many times the size of the stored
+/// data, plus [`MIN_FILE_BYTES`].
 const MAX_SPACE_FACTOR: u64 = 3;
 
 /// A file of at most this size is never defragmented, bytes.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 
-/// Number of small rows after which sled cleans the segments of the new file. The pages that it
-/// then moves should fill some segments by themselves.
+/// During the copy, [`GuardedDb::clean_segments`] is called after this many rows, not counting
+/// chunks and spacers. The number is large, so that the pages which sled moves in one call fill
+/// whole segments of the new file.
 const ROWS_PER_CLEANING: usize = 16_384;
 
-/// Whether [`defragment_if_due`] has something to do.
+/// Whether sled's file is mostly free, or an interrupted defragmentation has left its directory
+/// behind.
 pub(crate) fn is_due(database: &Database) -> Result<bool, StoreError> {
     Ok(file_bytes(database) > max_file_bytes(database)?
         || database.path.join(COPY_DIRECTORY).exists())
@@ -54,7 +56,8 @@ fn max_file_bytes(database: &Database) -> Result<u64, StoreError> {
 pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError> {
     let path = &database.path;
     let copy = path.join(COPY_DIRECTORY);
-    // An interrupted attempt leaves the directory.
+    // A crash during an earlier defragmentation leaves the directory of the copy behind. See the
+    // test `interrupted_defragmentation_leaves_a_complete_file`.
     let _ = fs::remove_dir_all(&copy);
     let file_bytes = file_bytes(database);
     let max_bytes = max_file_bytes(database)?;
@@ -93,22 +96,25 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
     fs::create_dir(directory)?;
     // The store's user must be able to remove the directory after a crash.
     let _ = copy_access(&database.path, directory);
-    // sled would create a file that all users can open.
+    // Create the file before sled does, because sled would make it readable for all users.
     create_with_mode_of(&database.path.join("db"), &directory.join("db"))?;
     let copy = GuardedDb::open(directory)?;
     copy_access(&database.path.join("db"), &directory.join("db"))?;
-    // A chunk is inserted after the spacers that follow it.
+    // Each chunk is held back until the empty rows that follow it are inserted, as in
+    // `ChunkedValue::insert`. Otherwise sled would write it again when its page splits.
     let mut last_chunk: Option<Row> = None;
     let mut small_rows = 0;
     for row in db.iter() {
         let (key, record) = row?;
-        // The new file has no room to spare.
+        // This row says how much data fits into the old file without making it grow. That is not
+        // true for the smaller new file.
         if key == ROOM_ROW {
             continue;
         }
         let is_of_large_value = key.first() == Some(&CHUNK_PREFIX);
         if is_of_large_value {
-            // This keeps sled's cache small, as in `ChunkedValue::read`.
+            // This extra access makes sled evict pages from its cache sooner. `ChunkedValue::read`
+            // explains why that is needed.
             db.get(&key)?;
         } else {
             small_rows += 1;
@@ -139,14 +145,15 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
 
 /// Moves the file of the copy into the store. If this fails, the store still has its old file.
 fn replace_file(path: &Path, copy: &Path) -> io::Result<()> {
-    // Only index pages of very long keys become such files. They can't be replaced in the same
-    // step.
+    // sled keeps very large pages as separate files in `blobs`. One rename can't replace these
+    // together with `db`, so give up. It happens only to index pages of very long keys.
     for directory in [path, copy] {
         if !files_in(&directory.join("blobs"))?.is_empty() {
             return Err(io::Error::other("sled keeps some pages in other files"));
         }
     }
-    // sled's snapshots describe the old file. Without one, sled reads the whole file.
+    // sled's `snap.*` files say where the pages are in the old file, so they must go first. Without
+    // them, sled reads the whole of `db` when it opens.
     for file in files_in(path)? {
         if is_snapshot(&file) {
             fs::remove_file(file)?;

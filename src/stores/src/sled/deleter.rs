@@ -1,4 +1,6 @@
-//! [`Deleter`]: a thread that deletes compacted history, in slices between the commits.
+//! [`Deleter`] is a background thread that deletes compacted history from sled. A compaction itself
+//! deletes only a first slice of about 2,000 rows. This thread deletes the rest slice by slice, and
+//! lets commits run in between, so that a long history does not delay renewals.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +9,7 @@ use std::thread::{Builder, JoinHandle};
 
 use crate::sled::database::Database;
 
-/// The thread of one database.
+/// The handle of the thread that deletes the compacted history of one database.
 #[derive(Debug)]
 pub(crate) struct Deleter {
     wake: SyncSender<()>,
@@ -25,11 +27,12 @@ impl Deleter {
 
     /// Lets the thread delete all history that is compacted by now.
     pub(crate) fn wake(&self) {
-        // If the channel is full, the thread is about to wake.
+        // If the channel is full, an earlier call has already told the thread to wake.
         let _ = self.wake.try_send(());
     }
 
-    /// Ends the thread after at most one more slice.
+    /// Ends the thread, and waits for it. The thread deletes at most one more slice of history, and
+    /// leaves the rest for the next start.
     pub(crate) fn stop(self) {
         drop(self.wake);
         let _ = self.thread.join();
@@ -39,7 +42,8 @@ impl Deleter {
 fn run(database: &Database, woken: &Receiver<()>) {
     while woken.recv().is_ok() {
         while woken.try_recv() != Err(TryRecvError::Disconnected) {
-            // After an error, the next compaction begins with the same slice and returns the error.
+            // An error is not reported here. The next call of `compact` tries to delete the same
+            // rows, and returns the error to its caller.
             if database.delete_slice() != Ok(true) {
                 break;
             }

@@ -1,4 +1,6 @@
-//! The files in a store's directory, and the check that none of them leads elsewhere.
+//! Knows which files belong to a store, and checks before each opening that none of them is a link
+//! to another user's file. Commands also use it to recognise a store, so that they don't write
+//! their output into one.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read};
@@ -48,14 +50,16 @@ pub(crate) fn check_links(directory: &Path) -> Result<(), StoreError> {
     };
     for name in names {
         let path = directory.join(&name);
-        // Only `db` is large enough to be kept on another disk.
+        // Only `db` may be a symbolic link, because only this file is large enough to be worth
+        // keeping on another disk.
         let file = if name == Path::new("db") {
             check_symlink(&path).and_then(|()| fs::metadata(&path))
         } else {
             fs::symlink_metadata(&path)
         };
         match file.and_then(|file| check_regular(&path, &file)) {
-            // A process that has the store open removes files at any time.
+            // The file has vanished since it was listed. That is no error, because a process that
+            // has the store open removes files at any time.
             Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {}
             result => result.map_err(|error| file_error("use", &path, error))?,
         }
@@ -82,8 +86,9 @@ pub fn is_store(directory: &Path) -> bool {
     StoreMarker::new(directory).exists() || directory.join(REVISION_FILE).exists()
 }
 
-/// Whether a file begins like the file `db` of a store, which can be kept outside the store's
-/// directory. sled 0.34 starts each segment with the inverted CRC-32 of the next 16 bytes.
+/// Whether a file looks like sled's data file `db`. That file can be a link to a place outside the
+/// store's directory, so it is recognised by its content: sled 0.34 starts it with the inverted
+/// CRC-32 of the next 16 bytes.
 pub fn is_database_file(path: &Path) -> bool {
     let has_header = || -> io::Result<bool> {
         let mut file = fs::File::open(path)?;

@@ -1,6 +1,7 @@
-//! Files beside those of sled that show at the next start whether the store is complete: the
-//! store's marker, its last acknowledged revision, and deferred writes that sled has failed to
-//! take.
+//! Three small files that the store keeps beside sled's own, so that the next start can detect and
+//! repair a loss. The [`StoreMarker`] says whether a write has failed. The [`RedoFile`] has the
+//! rows that complete such a write. The [`DurableRevision`] reveals if sled has lost acknowledged
+//! revisions. `Database::recover` reads all three.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -46,7 +47,8 @@ impl StoreMarker {
         created.map_err(|error| file_error("create", &self.path, error))
     }
 
-    /// Renames the marker, which needs no disk space.
+    /// Records whether sled may contain a partial write. This renames the marker file, which works
+    /// even on a full disk.
     pub(crate) fn set_suspect(&self, is_suspect: bool) -> Result<(), StoreError> {
         let (from, to) = if is_suspect {
             (&self.path, &self.suspect_path)
@@ -72,12 +74,15 @@ pub(crate) fn share_access_of_db(path: &Path) {
     }
 }
 
-/// Name of the redo file. Its content is the record of an overlay in a row of this name.
+/// Name of the redo file. The name also goes into the file's checksum, as the key of a row goes
+/// into the checksum of that row.
 const REDO_FILE: &str = "leasehold.redo";
 
-/// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part
-/// of them. They also remove rows, so the next start can only complete them. A crash needs no copy,
-/// so the file is synced only after a failure.
+/// A file with a copy of the overlay, which exists while the overlay is written to sled.
+///
+/// If that write fails, sled may keep a part of it. The next start can't undo that part, because it
+/// also removes rows, so it completes the write from this file. After a mere crash, sled has all of
+/// the write or none, so the file is synced only after a failure.
 #[derive(Debug)]
 pub(crate) struct RedoFile(PathBuf);
 
@@ -88,7 +93,8 @@ impl RedoFile {
 
     pub(crate) fn write(&self, overlay: &Overlay) -> io::Result<()> {
         let record = rows::append_checksum(REDO_FILE.as_bytes(), overlay.encode());
-        // The owner of the directory may have put a link here since the store was opened.
+        // Remove and create the file instead of overwriting it, because the owner of the directory
+        // may have put a link here since the store was opened.
         self.remove()?;
         let mut file = files::create_with_mode_of(&self.0.with_file_name("db"), &self.0)?;
         file.write_all(&record)
@@ -128,12 +134,13 @@ impl RedoFile {
     }
 }
 
-/// Name of the revision file. Its content is the record of a number in a row of this name.
+/// Name of the file with the last acknowledged revision. The name also goes into the file's
+/// checksum, as the key of a row goes into the checksum of that row.
 pub(crate) const REVISION_FILE: &str = "leasehold.revision";
 const REVISION_BYTES: u64 = 12;
 
-/// The last acknowledged revision, in a file. sled takes damage in its log for the end of the log
-/// and silently opens an earlier state; this file reveals it.
+/// The last acknowledged revision, in a file. sled treats a damaged byte as the end of its log, and
+/// silently opens an earlier state. Comparing that state with this file reveals the loss.
 ///
 /// The file is written after the transaction is synced and is not synced itself. So after a crash
 /// of the machine it may contain an earlier revision, but never a later one.
@@ -153,7 +160,8 @@ impl DurableRevision {
             let file = open_regular(&path, options)?;
             if file.metadata()?.len() == 0 {
                 write_revision(&file, 0)?;
-                // Later writes then change only the content, which needs no disk space.
+                // This allocates the file's space. Later writes only overwrite it, so they work on
+                // a full disk.
                 file.sync_all()?;
             }
             Ok(file)

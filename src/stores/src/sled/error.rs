@@ -44,8 +44,8 @@ impl Health {
                 let reason = Reason::new(ReasonKind::Space, "the disk is full");
                 self.record_failure(reason.with_source(error), StoreError::Full)
             }
-            // Opening the store again would not help, because the same write would meet the same
-            // damage.
+            // sled's file is damaged. The message must not advise opening the store again, as
+            // `record_failure` does, because the same write would meet the same damage.
             error @ (SledError::Failed(::sled::Error::Corruption { .. })
             | SledError::Panicked(_)) => self.block(reason_of(error), StoreError::Unavailable),
             error => self.record_failure(reason_of(error), StoreError::Unavailable),
@@ -65,7 +65,7 @@ impl Health {
     }
 
     fn block(&self, reason: Reason, to_error: fn(Reason) -> StoreError) -> StoreError {
-        // The first failure is the cause of later ones.
+        // Only the first failure is kept, because it is the cause of later ones.
         let _ = self.0.set(to_error(reason.clone()));
         StoreError::UnknownOutcome(reason)
     }
@@ -81,7 +81,8 @@ pub(crate) fn read_error(error: SledError) -> StoreError {
     }
 }
 
-/// Describes an error of sled. Each kind of damage gets the [`REPAIR_ADVICE`].
+/// Describes an error of sled. If the error means that its files are damaged, the reason includes
+/// the [`REPAIR_ADVICE`].
 fn reason_of(error: SledError) -> Reason {
     let message = error.to_string();
     match error {
@@ -100,7 +101,7 @@ fn reason_of(error: SledError) -> Reason {
     }
 }
 
-/// Says where sled has found damage, as far as its error does.
+/// A message about damage in sled's file, with the byte offset if sled's error contains one.
 pub(crate) fn describe_corruption(error: &::sled::Error) -> String {
     let ::sled::Error::Corruption { at: Some(at), .. } = error else {
         return "sled found damage in its files".to_owned();

@@ -21,8 +21,8 @@ use std::path::Path;
 use ::sled::{Batch, Config, Db, IVec};
 use thiserror::Error;
 
-/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
-/// created with.
+/// Size of a segment, the unit in which sled allocates and reuses the space of its file. It can't
+/// change, because sled opens a database only with the size that it was created with.
 const SEGMENT_BYTES: usize = 512 << 10;
 
 /// Size of sled's page cache. It can take several times this amount of memory.
@@ -31,13 +31,14 @@ const CACHE_BYTES: u64 = 16 << 20;
 /// The tree with the row that [`GuardedDb::clean_segments`] overwrites.
 const SCRATCH_TREE: &str = "scratch";
 
-/// sled writes a page again after this number of changes.
+/// sled first appends changes to a page, and writes the whole page again after this number of them.
 const CHANGES_PER_REWRITE: usize = 10;
 
-/// [`GuardedDb::clean_segments`] lets sled move one page for this number of written rows.
+/// [`GuardedDb::clean_segments`] makes sled move one page out of a mostly free part of its file
+/// each time that this many rows were written.
 const ROWS_PER_MOVED_PAGE: usize = 4;
 
-/// A row's key and record.
+/// A key-value pair of sled. The value is called the *record* of the row.
 pub(crate) type Row = (IVec, IVec);
 
 /// Why a call of sled failed.
@@ -71,8 +72,9 @@ pub fn is_catching_panic() -> bool {
     IS_IN_SLED.get()
 }
 
-/// Runs one call of sled, with a pinned epoch. The call need not be unwind-safe: reads change
-/// nothing, and after a failed write the store rejects all requests.
+/// Runs one call of sled, and turns a panic into an error. It pins an epoch of crossbeam-epoch
+/// meanwhile, so that sled can't free a buffer that the call still uses. The call need not be
+/// unwind-safe: reads change nothing, and after a failed write the store rejects all requests.
 fn guard<T>(call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, SledError> {
     IS_IN_SLED.set(true);
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -87,12 +89,13 @@ fn guard<T>(call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, SledError> {
     }
 }
 
-/// Runs a call that has the same effect if it runs twice, and fails only for damage that the call
-/// itself needs to read.
+/// Like [`guard`], but repeats the call if it fails because of damage that is unrelated to it. The
+/// call must have the same effect if it runs twice.
 ///
-/// In any call, sled may also move an unrelated page out of a segment that it is cleaning. If that
-/// page is damaged, the call fails. sled tries each such page only once, so the damage concerns the
-/// call only if it is found twice in a row.
+/// In any call, sled may also move an unrelated page to free a part of its file. If that page is
+/// damaged, the call fails. sled tries each such page only once, so only damage that is reported
+/// twice in succession is returned. See the test
+/// `damage_fails_only_the_calls_that_need_the_damaged_page`.
 fn guard_repeatable<T>(mut call: impl FnMut() -> ::sled::Result<T>) -> Result<T, SledError> {
     let mut last_damage = None;
     loop {
@@ -116,7 +119,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 /// An open database of sled. The methods are those of [`Db`].
 #[derive(Debug)]
 pub(crate) struct GuardedDb {
-    /// `None` only while the database is closed.
+    /// `None` only during `drop`, which takes the database to close it.
     db: Option<Db>,
 }
 
@@ -181,12 +184,13 @@ impl GuardedDb {
         guard(|| self.db().apply_batch(batch))
     }
 
-    /// Lets sled move pages out of segments that are mostly free, so that it can reuse them. Call
-    /// it after writing this number of small rows.
+    /// Makes sled move pages out of mostly free segments of its file, so that it can reuse these
+    /// segments. Call it after writing small rows, with their number.
     ///
-    /// Without its flusher, sled moves only one page each time that it writes another page again.
-    /// That is enough for large values, but many small rows would take half as much space again.
-    /// sled has no function for this work, so we cause it by overwriting a row in a tiny page.
+    /// This is normally the job of sled's flusher thread, which we don't start. Without it, sled
+    /// moves only one page each time that it writes another page again. That is enough for large
+    /// values, but with many small rows the file would be 50 % larger. sled has no function for
+    /// this work, so we cause it by repeatedly overwriting a row in a tiny page.
     pub(crate) fn clean_segments(&self, written_rows: usize) -> Result<(), SledError> {
         let changes = written_rows / ROWS_PER_MOVED_PAGE * CHANGES_PER_REWRITE;
         if changes == 0 {
@@ -271,7 +275,8 @@ mod tests {
             db.insert(&key.to_be_bytes(), &value[..]).unwrap();
         }
         drop(db);
-        // This writes a snapshot, after which sled does not read the pages when it opens.
+        // Opening makes sled write a snapshot of its page table. With that, the next opening does
+        // not read the pages, and so does not notice the damage below.
         drop(open());
         let path = directory.path().join("db");
         let mut bytes = std::fs::read(&path).unwrap();
@@ -320,7 +325,8 @@ mod tests {
         let db = GuardedDb::open(directory.path()).unwrap();
         let (sender, is_pinned) = mpsc::channel();
         let probe = PinProbe(sender);
-        // sled drops a merge operator right after the flush with which it closes the tree.
+        // The merge operator only serves to own the probe. sled drops it right after the flush with
+        // which it closes the tree, so the probe sees whether an epoch is pinned then.
         db.db()
             .set_merge_operator(move |_: &_, _: Option<&_>, _: &_| {
                 let _owned = &probe;

@@ -1,4 +1,6 @@
-//! [`HistoryWriter`], which fills a new store with many revisions.
+//! [`HistoryWriter`] fills a new store with many revisions whose numbers are given, as `leasehold
+//! import` does for a dump of Apache Ignite's store. It is much faster than one transaction for
+//! each revision, because it syncs rarely.
 
 use std::sync::Arc;
 

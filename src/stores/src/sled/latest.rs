@@ -1,4 +1,6 @@
-//! [`LatestVersions`]: a cache for transactions, which read the same few keys in each renewal.
+//! [`LatestVersions`] caches the newest version of recently used keys. Each renewal checks and
+//! writes the same few keys, and the cache saves looking them up in sled each time. It belongs to
+//! the writer of the database, and is used under the write lock.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,8 +11,8 @@ use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::rows::{Rows, StoredValue};
 
-/// Number of keys at which the cache is cleared. Each renewal adds the key of a size record, which
-/// is deleted up to 500 renewals later.
+/// Number of keys at which the cache is cleared. Each renewal adds the key of a new size record,
+/// and the cache should still have that key when the driver deletes it, up to 500 renewals later.
 const MAX_KEYS: usize = 2_048;
 
 /// The newest versions of the keys that transactions have recently read or written.
@@ -18,8 +20,9 @@ const MAX_KEYS: usize = 2_048;
 pub(crate) struct LatestVersions {
     /// `None` for a key without a version.
     versions: RefCell<HashMap<Bytes, Option<Version<StoredValue>>>>,
-    /// No higher key has a version. A key that ascends with time is new in each renewal, and
-    /// usually the highest.
+    /// The highest key that the store may have, so that any higher key is known to be absent
+    /// without a read. This helps with the size record of each renewal, whose key contains the
+    /// time and is usually a new highest key.
     highest_key: Bytes,
 }
 
@@ -48,7 +51,8 @@ impl LatestVersions {
         versions.insert(key, version);
     }
 
-    /// The history of `rows`, for reads at the latest revision only.
+    /// A view of `rows` that looks up single keys in this cache first. It is correct only for reads
+    /// at the latest revision.
     pub(crate) fn over<'a>(&'a self, rows: Rows<'a>) -> impl History<Value = StoredValue> {
         CachedRows { cache: self, rows }
     }

@@ -1,10 +1,20 @@
-//! [`SledStore`], a metastorage on disk, in one tree of sled 0.34.
+//! [`SledStore`], a metastorage on a local disk, for a cluster whose drivers run in one process.
+//! This file is the public interface, and `database.rs` does the work.
 //!
-//! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
-//! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a
-//! batch. Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md
-//! describes the rows and the guarantees. Its section "Recovery" lists what a crash leaves at each
-//! point, with the tests.
+//! The store keeps its data in sled 0.34 as key-value pairs, which this module calls *rows*. The
+//! value of a row is its *record*. Each version of a key has a row, and so does each revision's
+//! *event*, the list of keys that it changed. A large value is split into *chunks* with rows of
+//! their own.
+//!
+//! By default, each transaction is written to sled as one write batch, and synced before it is
+//! acknowledged. Two options collect the rows of many transactions in memory instead, in the
+//! *overlay*, and *move* them to sled together. With [`SledOptions::log_small_commits`], a commit
+//! log keeps these transactions durable meanwhile. With [`SledOptions::defer_sync`], a crash loses
+//! them.
+//!
+//! A thread deletes compacted history in *slices*, which are so small that commits hardly wait.
+//! docs/STORE.md describes the rows and the guarantees. Its section "Recovery" lists what a crash
+//! leaves at each point, with the tests.
 
 mod chunks;
 mod commit;
@@ -108,12 +118,15 @@ impl SledStore {
         open::create_temporary().and_then(Self::new)
     }
 
-    /// Opens a temporary copy of a store, for reading: opening a damaged store deletes data. The
-    /// copy is deleted with the store, including anything written to it. `on_create` is called with
-    /// its directory, which a process that ends otherwise must delete.
+    /// Opens a temporary copy of a store, for commands that only read. They must not open the
+    /// original, because sled deletes data when it opens a damaged store.
+    ///
+    /// The copy is deleted when the store is dropped, including anything written to it. `on_create`
+    /// is called with the directory of the copy, so that the caller can delete it if the process
+    /// exits without dropping the store.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), but [`StoreError::Full`] only if no disk has space for the
+    /// As for [`open`](Self::open), but [`StoreError::Full`] only if no disk has space for the
     /// copy.
     pub fn open_to_read(
         path: impl AsRef<Path>,
@@ -128,8 +141,9 @@ impl SledStore {
     /// with the totals so far. May block.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), and if the backup is invalid or the directory contains a
-    /// store with data. After a later error the directory contains an empty store.
+    /// As for [`open`](Self::open), and if the backup is invalid or the directory contains a store
+    /// with data. If the restore fails part of the way through, the directory contains an empty
+    /// store.
     pub fn restore(
         path: impl AsRef<Path>,
         options: SledOptions,
@@ -141,7 +155,8 @@ impl SledStore {
         Ok((store, backup.summary()))
     }
 
-    /// Starts to fill this store with a history from elsewhere.
+    /// Starts to fill this store with revisions that were made elsewhere, such as those in a dump
+    /// of Apache Ignite's store.
     ///
     /// # Errors
     /// If the store is not empty.
@@ -167,8 +182,9 @@ impl SledStore {
         }
     }
 
-    /// Deletes all compacted history before it returns. Otherwise a thread deletes what
-    /// [`compact`](Metastorage::compact) has left, also after the next start. May block.
+    /// Deletes all compacted history from the disk, and blocks until that is done. This is
+    /// optional: [`compact`](Metastorage::compact) deletes only the first part itself, but a
+    /// background thread deletes the rest, even after a restart.
     ///
     /// # Errors
     /// If the history is damaged, the disk is full, or a write fails.
@@ -215,13 +231,15 @@ impl SledStore {
         defragment::is_due(&self.database)
     }
 
-    /// The highest number of rows that the store has read, written or deleted at a time, while
-    /// commits had to wait. It does not grow with the history.
+    /// The highest number of sled's rows that one operation has read, written or deleted while
+    /// commits had to wait for it. Tests use it to check that these waits do not grow with the
+    /// length of the history.
     pub fn max_slice_rows(&self) -> usize {
         self.database.max_slice_rows.load(Ordering::Relaxed)
     }
 
-    /// The store's directory.
+    /// The directory with the store's files. For a temporary copy, this is the directory of the
+    /// copy.
     pub fn path(&self) -> &Path {
         &self.database.path
     }
@@ -247,7 +265,8 @@ impl Drop for SledStore {
         if let Some(deleter) = self.deleter.take() {
             deleter.stop();
         }
-        // A caller that needs the result has called `sync` before.
+        // An error can't be returned from here. A caller that needs to know whether its writes are
+        // durable has called `sync` before.
         let _ = self.database.run_write(|| self.database.close());
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));

@@ -1,4 +1,6 @@
-//! [`ObsoleteRows`]: a slice of compacted history, which is deleted at once.
+//! Finds the rows of sled that a compaction has made unreadable, so that `database.rs` can delete
+//! them. [`ObsoleteRows`] is one *slice* of them: as many as can be deleted without holding up
+//! commits for long. [`SupersededCache`] saves most of the reads that finding them would take.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,15 +11,16 @@ use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::rows::{self, Rows, StoredValue};
 
-/// Number of versions at which a [`SupersededCache`] is full. Drivers replace about 2,500 within
-/// the default retention.
+/// Number of versions at which a [`SupersededCache`] is full. Drivers overwrite or delete about
+/// 2,500 versions in the time for which history is kept by default, so all of these fit.
 const MAX_CACHED_VERSIONS: usize = 4_096;
 
-/// The [`mvcc::superseded_versions`] of revisions that are not compacted yet. A transaction has
-/// these at hand, while a compaction would need several reads for each key.
+/// Remembers for each revision which versions can be deleted once it is compacted (see
+/// [`mvcc::superseded_versions`]). A transaction knows these versions when it commits, whereas a
+/// compaction would need several reads for each key to find them.
 #[derive(Debug, Default)]
 pub(crate) struct SupersededCache {
-    /// Ascending.
+    /// The oldest revision comes first.
     revisions: VecDeque<SupersededVersions>,
     /// Number of versions in `revisions`.
     versions: usize,
@@ -40,7 +43,8 @@ impl SupersededVersions {
     ) -> Result<Self, StoreError> {
         let mut versions = Vec::new();
         for (key, entry) in writes {
-            // A tombstone is deleted with its own revision.
+            // If the previous version is a tombstone, it is left out, because it is already listed
+            // for the revision that wrote it.
             let previous = history.newest(key, revision - 1)?;
             if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
                 versions.push((key.clone(), previous));
@@ -88,14 +92,15 @@ impl SupersededCache {
     }
 }
 
-/// The rows of some consecutive compacted revisions that no read can reach.
+/// The rows of sled that can be deleted for some consecutive compacted revisions, because no read
+/// can reach them.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteRows {
-    /// Versions and events.
+    /// The row keys of the superseded versions, and of each revision's list of changed keys.
     pub rows: Vec<IVec>,
-    /// The large values of these versions.
+    /// The values of superseded versions that are stored in chunks, whose rows are not in `rows`.
     pub large_values: Vec<ChunkedValue>,
-    /// Number of all these rows, chunks and spacers included.
+    /// Number of rows to delete: those in `rows`, and the chunks and spacers of `large_values`.
     pub row_count: usize,
     /// The sum of the [`rows::version_bytes`] of the versions.
     pub version_bytes: u64,
@@ -104,8 +109,8 @@ pub(crate) struct ObsoleteRows {
 }
 
 impl ObsoleteRows {
-    /// Finds the oldest ones, until `max_rows` are read or found. The last revision is included
-    /// whole.
+    /// Collects the obsolete rows of the oldest revisions up to `compacted`. It stops once
+    /// `max_rows` rows are read or found, but never in the middle of a revision.
     pub(crate) fn find(
         rows: &Rows<'_>,
         cache: &mut SupersededCache,

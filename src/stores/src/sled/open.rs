@@ -1,5 +1,7 @@
-//! Opening a database: creates or checks the directory, waits for its lock, and removes files that
-//! prevent sled from opening.
+//! Everything that happens before `Database::recover` when a store is opened: it creates or checks
+//! the directory, waits for its lock, and removes leftover files that would prevent sled from
+//! opening. Commands that only read get a temporary copy of the store here, because sled writes to
+//! every database that it opens.
 
 use std::cell::Cell;
 use std::fs::{self, File, OpenOptions};
@@ -38,7 +40,8 @@ pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreE
         return Ok(database);
     }
     sync_directory(path)?;
-    // `database` keeps the old file locked until the new one is.
+    // The file was replaced, so open the new one. `database` is dropped only afterwards, so that
+    // the store stays locked all the time.
     open_as_it_is(path, options)
 }
 
@@ -52,7 +55,8 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
     }
     let old_files = files_in(path).map_err(|error| file_error("read", path, error))?;
     let result = open_files(path, options, true);
-    // sled replaces its snapshot, also if the store is then refused.
+    // Opening creates files, such as a new snapshot of sled's page table, even if it then fails.
+    // They get the owner of `db`, so that a command of root does not lock out the store's user.
     for file in files_in(path).unwrap_or_default() {
         if file.is_file() && (is_snapshot(&file) || !old_files.contains(&file)) {
             share_access_of_db(&file);
@@ -61,7 +65,8 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
     result.map_err(with_restore_advice)
 }
 
-/// `exists` is false while the store is being created.
+/// Opens sled and recovers the store. If `exists` is false, the directory has no store yet, and one
+/// is created.
 fn open_files(path: &Path, options: SledOptions, exists: bool) -> Result<Database, StoreError> {
     let db = open_sled(path, exists, &options)?;
     if exists {
@@ -99,20 +104,22 @@ pub(crate) fn open_to_read(
         let message = reason.message().replace(&copy, &original);
         reason.with_message(message)
     };
-    // The logged commits stay in the log. Writing them to sled could meet damage that the reader
-    // would not meet.
+    // With these options, the commits in the commit log are not written to sled. Such a write could
+    // fail at a damaged page that the reader does not need.
     let options = SledOptions {
         log_small_commits: true,
         defer_sync: false,
         ..options
     };
-    // The original has the same damage, and the same format.
+    // Errors name the original directory instead of the temporary copy, because the original has
+    // the same damage and the same format.
     let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
         StoreError::Damaged(reason) => StoreError::Damaged(rename(reason)),
         StoreError::Unavailable(reason) => StoreError::Unavailable(rename(reason)),
         error => error,
     })?;
-    // sled has the file open. Without a name its space is freed even if the process is killed.
+    // sled has the file open, so it can be unlinked already. Its space is then freed even if the
+    // process is killed.
     let _ = fs::remove_file(copy.path().join("db"));
     database.temporary_directory = Some(copy);
     Ok(database)
@@ -142,7 +149,8 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
         let file = file.map_err(|error| file_error("read", path, error))?;
         let name = file.file_name();
         let name = name.to_string_lossy();
-        // An interrupted creation leaves files of sled.
+        // The store's own files are accepted, because an interrupted creation leaves some of them.
+        // See the test `interrupted_creation_is_completed`.
         if !is_own_name(&name) {
             return Err(no_store(&format!(
                 "the directory contains other files, such as `{name}`; choose an empty one"
@@ -196,7 +204,8 @@ fn open_sled(path: &Path, exists: bool, options: &SledOptions) -> Result<Guarded
     }
 }
 
-/// Waits for another process that has the database open. Fails if that takes longer than `timeout`.
+/// Sleeps before the next attempt to lock a store that another process has open, and adds that time
+/// to `waited`. Fails instead if `waited` has reached `timeout`.
 fn wait_for_lock(path: &Path, waited: &mut Duration, timeout: Duration) -> Result<(), StoreError> {
     if *waited >= timeout {
         return Err(StoreError::Locked(Reason::new(
@@ -216,17 +225,21 @@ fn wait_for_lock(path: &Path, waited: &mut Duration, timeout: Duration) -> Resul
     Ok(())
 }
 
-/// Removes files that sled leaves behind when it is killed while opening, and then can't open.
-/// Returns true and removes nothing if another process has the database open.
+/// Removes the files that sled leaves behind if it is killed while it opens a database, and that
+/// would prevent it from opening again. Returns true and removes nothing if another process has the
+/// database open.
 ///
-/// * `snap.*.generating`, an unfinished snapshot: sled takes it for its newest one and finds it
-///   corrupt. All its data is also in the log.
-/// * `conf` without `db`, if the store was not completely created: it may be incomplete.
+/// * `snap.*.generating` is an unfinished snapshot of sled's page table. sled would take it for its
+///   newest one and find it corrupt. All its data is also in `db`.
+/// * `conf` may be incomplete if there is no `db` and the store was not completely created.
+///
+/// See the test `store_opens_after_sled_was_killed_during_creation_or_snapshot`.
 fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
     let mut options = OpenOptions::new();
     match options.read(true).write(true).open(path.join("db")) {
         Ok(db) => {
-            // Another process may be writing a snapshot. The lock ends with this function.
+            // Take the lock first, because an unfinished file may belong to a running process. The
+            // lock is released when `db` is dropped.
             if db.try_lock_exclusive().is_err() {
                 return Ok(true);
             }
@@ -242,7 +255,7 @@ fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
         Err(error) if error.kind() == ErrorKind::NotFound && !exists => {
             remove_if_exists(&path.join("conf"))?;
         }
-        // Opening sled reports the error.
+        // sled meets the same error when it opens the file, and reports it.
         Err(_) => {}
     }
     Ok(false)
@@ -267,7 +280,8 @@ fn initialize(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
         let file = OpenOptions::new().write(true).open(path.join(name))?;
         file.sync_all()
     };
-    // sled does not sync its settings.
+    // sled never syncs `conf`, the file with its settings. Both files must be on disk before the
+    // marker says that the store is complete.
     let synced = sync_file("conf").and_then(|()| sync_file("db"));
     synced.map_err(|error| file_error("write to", path, error))?;
     StoreMarker::new(path).create()?;

@@ -1,4 +1,5 @@
-//! [`SledOptions`]: how to open a store.
+//! [`SledOptions`] says whether opening a sled store may create or defragment it, and how its
+//! commits are made durable.
 
 use std::time::Duration;
 
@@ -18,13 +19,14 @@ pub struct SledOptions {
     pub free_space: FreeSpaceFn,
     /// Keeps transactions and compactions in memory until
     /// [`sync`](leasehold_metastorage::store::Metastorage::sync) is called, they take 4 MiB, or
-    /// the store is dropped. A crash loses the newest ones. Only for a store on whose writes
-    /// no other process depends.
+    /// the store is dropped. A crash loses those that are still in memory. Use this only if no
+    /// other process depends on the writes, as in a simulation.
     pub defer_sync: bool,
     /// Syncs small commits in a file of their own, and moves their rows to sled later and
     /// together. That writes fewer bytes. No effect with `defer_sync`.
     pub log_small_commits: bool,
-    /// Acknowledges writes before they are on disk. Only for the test of the test for durability.
+    /// Acknowledges writes without syncing sled's file. It exists only so that the test of
+    /// durability can show that it detects a missing sync.
     #[doc(hidden)]
     pub skip_sync: bool,
 }

@@ -1,4 +1,6 @@
-//! [`Overlay`]: changes of rows that are not in sled yet, and [`Tree`], which reads sled with them.
+//! [`Overlay`] holds changes of rows in memory until they are written to sled together. Logged and
+//! deferred commits and the deletion of history all go there first. [`Tree`] reads sled with the
+//! overlay on top, so that readers need not know where a row is.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,21 +17,23 @@ use crate::sled::guarded::{GuardedDb, Row, SledError};
 /// Memory that an overlay takes for a row besides its key and record, bytes.
 const ROW_OVERHEAD_BYTES: usize = 100;
 
-/// Number of removed rows at the start of a range from which later reads begin behind them.
+/// If a read has to skip at least this many removed rows at the start of a range, the overlay
+/// remembers where they end, and later reads of that range begin there.
 const MIN_SKIPPED_ROWS: usize = 16;
 
-/// Inserted and removed rows.
+/// Rows that are to be inserted into sled or removed from it.
 ///
-/// A row that is inserted and then removed is forgotten, so it must not be in sled. That holds for
-/// all rows that the store removes, because their keys contain the revision that has written them.
+/// If a row is inserted and then removed, the overlay forgets both changes. That would be wrong if
+/// sled had an older row with the same key. It never has, because the key of each row that the
+/// store removes contains the revision that wrote it.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     inserted: BTreeMap<IVec, IVec>,
     removed: BTreeSet<IVec>,
     bytes: usize,
-    /// For the start of a range: a key up to which all rows of sled are removed. Compactions and
-    /// deletions of old keys read the same range each time, and would otherwise skip more and more
-    /// rows.
+    /// Maps the start of a range to a key up to which this overlay removes all of sled's rows, so
+    /// that a read can begin there. Compactions and deletions of old keys read the same range each
+    /// time, and would otherwise have to skip more and more removed rows.
     removed_until: Mutex<BTreeMap<IVec, IVec>>,
 }
 
@@ -83,8 +87,9 @@ impl Overlay {
         self.bytes
     }
 
-    /// For each row: 1 if it is inserted, else 0; then its key and its record, each with its length
-    /// u32.
+    /// Encodes the changes for the commit log or the redo file. Each row has a byte that is 1 for
+    /// an insertion or 0 for a removal. Its key and its value follow, each preceded by its length
+    /// as a u32.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let inserted = self
             .inserted
@@ -144,7 +149,8 @@ impl Overlay {
 pub(crate) struct Tree<'a> {
     pub sled: &'a GuardedDb,
     pub overlay: &'a Overlay,
-    /// Counts the rows that are read from ranges of sled.
+    /// Counts the rows that scans have read from sled. Long reads and deletions use it to decide
+    /// when to pause and let commits run.
     pub rows_read: &'a Cell<usize>,
 }
 
@@ -208,9 +214,11 @@ impl<'a> Tree<'a> {
         })
     }
 
-    /// The last row that has a prefix and is below `end`, which has that prefix too. Of the rows
-    /// with this prefix, those in the overlay must follow those in sled, and the removed ones must
-    /// be the first.
+    /// The last row below `end` whose key begins with `prefix`. `end` must begin with `prefix` too.
+    ///
+    /// This looks at only one row of the overlay and one of sled. So among the rows with this
+    /// prefix, the overlay may only insert at the end and remove at the start. That holds for the
+    /// versions of a key, because commits add the newest and compactions remove the oldest.
     pub(crate) fn last_before(self, prefix: &[u8], end: &[u8]) -> Result<Option<Row>, StoreError> {
         let mut unwritten = self
             .overlay
@@ -274,7 +282,8 @@ mod tests {
             }
             expected.insert(key);
         }
-        // Each round skips enough rows to move the start of the next one.
+        // The removals at the start of the range are long enough for the overlay to remember where
+        // they end, so later reads begin there.
         for removed in [150..160, 0..40, 40..90, 91..200] {
             for key in removed.filter(|key| expected.remove(key)) {
                 overlay.remove((&[key]).into());

@@ -1,4 +1,5 @@
-//! [`import`], which writes a backup into a new store.
+//! Writes a backup into a new sled store, for `leasehold restore`. Each key keeps its revisions,
+//! and the store continues at the revision of the backup.
 
 use leasehold_metastorage::mvcc::{Position, Version};
 use leasehold_metastorage::store::{Entry, Reason, ReasonKind, StoreError};
@@ -22,9 +23,10 @@ pub enum RestoreError {
 
 /// Writes the entries of a backup into a new store that has no other user.
 ///
-/// They are written as versions above revision 0, where no read finds them. The compacted revision,
-/// written last, makes them readable. Until then the store's marker is suspect, so that the next
-/// start removes an unfinished import.
+/// The store stays at revision 0 while the entries are written, so no read finds them. The last
+/// write sets the compacted revision to the revision of the backup, which makes them all readable
+/// at once. Until then the store is marked as suspect, so that the next start removes an unfinished
+/// import.
 pub(crate) fn import(
     database: &Database,
     backup: &mut BackupReader<'_>,
@@ -45,7 +47,8 @@ pub(crate) fn import(
         let summary = backup.summary();
         on_entry(&entry, summary);
         let key = entry.key.clone();
-        // The number of the entry: it separates the chunks of values with the same revision.
+        // The chunks of a large value are stored under its revision and a slot. Several values can
+        // have the same revision, so the number of the entry serves as the slot.
         let slot = summary.keys as u32;
         let version = Version::new(entry.mod_revision, Some(entry));
         commit.add_version(key, version, slot);

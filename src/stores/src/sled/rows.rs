@@ -1,8 +1,10 @@
-//! The rows of the sled tree: their keys, their records, and [`Rows`], which reads them as a
-//! history. docs/STORE.md has the same as a table.
+//! How the store's history is encoded in sled. A *row* is a key-value pair of sled, and consists of
+//! a *row key* and a *record*. Each *version* of one of our keys has a row, and so does each
+//! *event*, the list of keys that a revision has changed. [`Rows`] reads them as a history for the
+//! functions in `mvcc`. The section "Rows" of docs/STORE.md has the encoding as a table.
 //!
-//! All records except chunks end with a CRC-32 of their row key and content. So a damaged or
-//! misplaced row is detected.
+//! The record of each row, except for chunks and spacers, ends with a CRC-32 of the row key and the
+//! content. So a damaged or misplaced row is detected.
 
 use std::iter;
 use std::ops::RangeInclusive;
@@ -17,27 +19,31 @@ use crate::sled::error::{REPAIR_ADVICE, read_error};
 use crate::sled::guarded::Row;
 use crate::sled::overlay::{Overlay, Tree};
 
-/// Version of this layout.
+/// The version of the encoding in this file. A store with another version is refused.
 pub(crate) const FORMAT: u64 = 2;
 
-/// Row of the layout's version.
+/// The key in sled under which a store keeps its [`FORMAT`].
 pub(crate) const FORMAT_ROW: &[u8] = b"mformat";
-/// Row of the compacted revision.
+/// The key in sled under which a store keeps its compacted revision.
 pub(crate) const COMPACTED_ROW: &[u8] = b"mcompacted";
-/// Row of the sum of the [`version_bytes`] of all versions in sled.
+/// The key in sled under which a store keeps the sum of the [`version_bytes`] of all versions in
+/// sled.
 pub(crate) const BYTES_ROW: &[u8] = b"mbytes";
-/// Row of the value that [`BYTES_ROW`] had before history was deleted on a full disk. The file has
-/// room for that much.
+/// The key in sled for the value that [`BYTES_ROW`] had before history was deleted on a full disk.
+/// sled's file is known to have room for that much data without growing.
 pub(crate) const ROOM_ROW: &[u8] = b"mroom";
 
-/// Maximum size of a value in the record of its version, and of a part of an event, bytes. A page
-/// of sled has up to 19 rows, and must stay below 128 KiB.
+/// The largest value that is stored in the row of its version instead of in chunks, in bytes. A
+/// revision's list of changed keys is split into parts of this size too. A page of sled has up to
+/// 19 rows, and must stay below 128 KiB.
 pub(crate) const MAX_INLINE_BYTES: usize = 6 << 10;
 
-/// Approximate size of a version's rows besides key and value, with its share of the event, bytes.
+/// Approximate bytes that a version takes in sled in addition to its key and value. This includes
+/// its entry in the revision's list of changed keys.
 const VERSION_OVERHEAD_BYTES: usize = 64;
 
-/// Number of versions of a key that a scan reads one by one, before it seeks the next key.
+/// A scan reads up to this many versions of a key one by one. If the key has more, the scan looks
+/// up the version that it needs and jumps to the next key.
 const MAX_SCANNED_VERSIONS: usize = 4;
 
 const EVENT_PREFIX: u8 = b'e';
@@ -47,24 +53,28 @@ const TOMBSTONE: u8 = 0;
 const INLINE: u8 = 1;
 const CHUNKED: u8 = 2;
 
-/// Size in bytes of a version record before the value.
+/// The bytes that precede the value in the row of a version: the kind, the revision that created
+/// the key, and the version number.
 const VERSION_HEADER_BYTES: usize = 17;
 const CHECKSUM_BYTES: usize = 4;
-/// Approximate size of the keys in the event of a renewal, for reserving memory.
+/// Approximate size of the list of keys that a renewal changes, for reserving memory.
 const TYPICAL_EVENT_BYTES: usize = 80;
 
-/// Reads the rows of a tree.
+/// Reads versions, events and numbers from the rows of sled and the overlay, and verifies their
+/// checksums.
 #[derive(Clone, Copy)]
 pub(crate) struct Rows<'a>(pub Tree<'a>);
 
 impl Rows<'_> {
-    /// Reads a number, if its row exists.
+    /// Reads one of the numbers that describe the whole store, such as [`COMPACTED_ROW`]. `None` if
+    /// it was never written.
     pub(crate) fn read_number(&self, row: &[u8]) -> Result<Option<u64>, StoreError> {
         let record = self.0.get(row)?;
         record.map(|record| decode_number(row, &record)).transpose()
     }
 
-    /// The first revision that has an event, or with `reverse` the last one.
+    /// The oldest revision whose list of changed keys is still stored, or with `reverse` the newest
+    /// one.
     pub(crate) fn first_event(&self, reverse: bool) -> Result<Option<Revision>, StoreError> {
         let (start, end) = event_row_range(0..=Revision::MAX).into_inner();
         let mut rows = self.0.range(&start, &end, reverse);
@@ -84,7 +94,8 @@ impl Rows<'_> {
         Ok(Bytes::default())
     }
 
-    /// The rows of a revision's event.
+    /// The rows with the list of keys that a revision has changed. They are either all in the
+    /// overlay or all in sled.
     pub(crate) fn event_rows(&self, revision: Revision) -> Result<Vec<Row>, StoreError> {
         let (start, end) = event_row_range(revision..=revision).into_inner();
         let rows: Vec<_> = self.0.unwritten(&start, &end).collect();
@@ -95,9 +106,9 @@ impl Rows<'_> {
         }
     }
 
-    /// Each key of a range, which is not empty, with its newest version at or below `at`, if it has
-    /// one. Ignores the range's revision and limit. The time for a key does not depend on the
-    /// number of its versions.
+    /// Returns each key in a range together with its newest version at or below `at`, or with
+    /// `None` if all its versions are newer. The range must start below its end, and `range.at` and
+    /// `range.limit` are ignored. The time for a key does not depend on the number of its versions.
     pub(crate) fn keys(
         self,
         range: &Range,
@@ -204,9 +215,9 @@ impl History for Rows<'_> {
 /// A value or the location of its chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum StoredValue {
-    /// The value, stored in the version's record.
+    /// A small value, which is stored in the row of its version.
     Inline(Bytes),
-    /// A value in rows of its own.
+    /// A large value, which is split into chunks that each have their own row of sled.
     Chunked(ChunkedValue),
 }
 
@@ -252,8 +263,9 @@ fn event_revision(row: &[u8]) -> Result<Revision, StoreError> {
     Ok(Revision::from_be_bytes(revision))
 }
 
-/// Common prefix of the row keys of a key's versions. It sorts like the key: a byte 0 is written as
-/// 0 255, and 0 1 ends the key.
+/// The prefix with which the row keys of all versions of a key begin. These prefixes sort in the
+/// same order as the keys, because a zero byte in the key is written as the bytes `0 255`, and the
+/// bytes `0 1` end the key.
 pub(crate) fn version_prefix(key: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 11);
     row.push(VERSION_PREFIX);
@@ -277,7 +289,6 @@ pub(crate) fn versions_end() -> Vec<u8> {
     vec![VERSION_PREFIX + 1]
 }
 
-/// Row key of a version.
 pub(crate) fn version_row(key: &[u8], revision: Revision) -> Vec<u8> {
     let mut row = version_prefix(key);
     row.extend(revision.to_be_bytes());
@@ -291,7 +302,8 @@ pub(crate) fn split_version_row(row: &[u8]) -> Result<(&[u8], Revision), StoreEr
     Ok((prefix, Revision::from_be_bytes(*revision)))
 }
 
-/// Whether a row was read, and is a version of the key with this [`version_prefix`].
+/// Whether a read from sled has succeeded, and has returned a version of the key with this
+/// [`version_prefix`].
 fn is_version_of(row: &Result<Row, StoreError>, prefix: &[u8]) -> bool {
     row.as_ref().is_ok_and(|(row, _)| row.starts_with(prefix))
 }
@@ -312,7 +324,8 @@ fn decode_key(prefix: &[u8]) -> Result<Bytes, StoreError> {
     Ok(key.into())
 }
 
-/// The record of a version in the row `row`.
+/// Encodes a version as the value of a row of sled. `row` is the row key, which goes into the
+/// checksum.
 pub(crate) fn encode_version(row: &[u8], version: &Version<StoredValue>) -> Vec<u8> {
     let (kind, inline): (u8, &[u8]) = match &version.value {
         None => (TOMBSTONE, &[]),
@@ -358,7 +371,8 @@ fn decode_version(row: &[u8], record: &[u8]) -> Result<Version<StoredValue>, Sto
     })
 }
 
-/// The rows of an event: the changed keys, in parts of about `part_bytes`.
+/// Encodes the list of keys that a revision has changed as rows of sled. A long list is split into
+/// rows of about `part_bytes`.
 pub(crate) fn encode_event<'a>(
     revision: Revision,
     keys: impl Iterator<Item = &'a Bytes>,
@@ -385,7 +399,8 @@ pub(crate) fn encode_event<'a>(
     rows.collect()
 }
 
-/// Reads a part of an event. Returns the total number of parts and the keys in this part.
+/// Decodes one row of a revision's list of changed keys. Returns how many rows the whole list has,
+/// and the keys in this row.
 fn decode_event(row: &[u8], record: &[u8]) -> Result<(u32, Vec<Bytes>), StoreError> {
     let mut content = verify_checksum(row, record)?;
     let invalid = || damaged(row, "the record is not that of an event");
@@ -400,7 +415,8 @@ fn decode_event(row: &[u8], record: &[u8]) -> Result<(u32, Vec<Bytes>), StoreErr
     Ok((parts, keys))
 }
 
-/// The record of a number in the row `row`.
+/// Encodes a number as the value of a row of sled. `row` is the row key, which goes into the
+/// checksum.
 pub(crate) fn encode_number(row: &[u8], number: u64) -> Vec<u8> {
     append_checksum(row, number.to_le_bytes().to_vec())
 }
@@ -422,7 +438,8 @@ pub(crate) fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {
     content
 }
 
-/// Returns the record without its checksum.
+/// Checks the CRC-32 at the end of a stored value, which also covers the row key `row`. Returns the
+/// value without the checksum.
 pub(crate) fn verify_checksum<'a>(row: &[u8], record: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match record.split_last_chunk::<CHECKSUM_BYTES>() {
         Some((content, sum)) if checksum(row, content) == u32::from_le_bytes(*sum) => Ok(content),
@@ -451,7 +468,7 @@ mod tests {
     use super::*;
 
     fn key() -> impl Strategy<Value = Vec<u8>> {
-        // Mostly bytes with a meaning in the escaping.
+        // Mostly the bytes 0, 1 and 255, which are special when a key is escaped in a row key.
         vec(prop_oneof![Just(0), Just(1), Just(0xFF), any::<u8>()], 0..6)
     }
 
@@ -523,7 +540,8 @@ mod tests {
             row in vec(any::<u8>(), 0..30),
             content in vec(any::<u8>(), 0..60),
         ) {
-            // Also with a valid checksum, to reach the decoding after it.
+            // The content is tried with a valid checksum too, because otherwise the decoders would
+            // stop at the checksum.
             for record in [content.clone(), append_checksum(&row, content)] {
                 let _ = decode_event(&row, &record);
                 let _ = decode_number(&row, &record);

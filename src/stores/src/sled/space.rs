@@ -1,5 +1,6 @@
-//! Free disk space. The store stops writing while the disk still has space, because sled hangs on a
-//! full disk.
+//! Checks the free disk space before writes. sled hangs on a full disk, so the store refuses writes
+//! while some space is still left. Compactions may go on for longer than transactions, because they
+//! are the way to get space back.
 
 use std::path::Path;
 use std::{fs, io};
@@ -14,8 +15,8 @@ const STOP_BELOW_BYTES: u64 = 64 << 20;
 /// Writes resume when this many bytes are free again.
 const RESUME_ABOVE_BYTES: u64 = 128 << 20;
 
-/// Writes that only refill the space of deleted history stop when fewer bytes are free. They hardly
-/// make the file grow.
+/// Writes that reuse the space of deleted history inside sled's file stop when fewer bytes are free
+/// on the disk. Their limit is lower than for other writes, because they hardly make the file grow.
 const STOP_REFILL_BELOW_BYTES: u64 = 32 << 20;
 
 /// Compactions, which free space later, stop when fewer bytes are free.
@@ -64,7 +65,8 @@ impl SpaceChecker {
         (self.free_space)(path).is_ok_and(|free| free >= STOP_REFILL_BELOW_BYTES + bytes)
     }
 
-    /// Whether writes have stopped or soon may, and could continue in the space of deleted history.
+    /// Whether the disk is so full that writes have stopped or soon may, but still has enough space
+    /// for writes that reuse the space of deleted history.
     pub(crate) fn is_short(&self, path: &Path) -> bool {
         (self.free_space)(path)
             .is_ok_and(|free| (STOP_REFILL_BELOW_BYTES..RESUME_ABOVE_BYTES).contains(&free))
@@ -143,7 +145,8 @@ pub fn disk_size(path: &Path) -> Result<u64, StoreError> {
     let mut total = 0;
     for file in fs::read_dir(path).map_err(read_error)? {
         let file = file.map_err(read_error)?;
-        // sled renames and removes files at any time.
+        // The file may have vanished since it was listed, because sled renames and removes files at
+        // any time.
         let Ok(metadata) = file.metadata() else {
             continue;
         };

@@ -49,7 +49,8 @@ fn read_backup(from: impl Read) -> Result<Vec<Entry>, BackupReadError> {
     Ok(entries)
 }
 
-/// A backup of any parts, with valid checksums.
+/// Joins arbitrary parts into a backup, with a valid checksum after each, so that invalid content
+/// gets past the checksums.
 fn forge_backup(parts: &[Vec<u8>]) -> Vec<u8> {
     let mut sum = crc32fast::Hasher::new();
     let mut bytes = Vec::new();
@@ -66,7 +67,7 @@ fn header(revision: u64) -> Vec<u8> {
     [b"\x89LHB\r\n\x1a\n", &version[..], &revision.to_le_bytes()].concat()
 }
 
-/// A block that declares a size for its content.
+/// A compressed block that claims to decompress to `size` bytes, whether or not that is true.
 fn block(size: usize, content: &[u8]) -> Vec<u8> {
     let packed = zstd::bulk::compress(content, 3).unwrap();
     let lengths = [packed.len() as u32, size as u32].map(u32::to_le_bytes);

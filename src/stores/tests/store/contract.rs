@@ -41,7 +41,7 @@ macro_rules! suite {
                 super::$module::$case(&crate::sled::open_logged(directory.path()));
             })*
         }
-        /// `on_etcd` runs all cases on one server.
+        /// All test cases with their names. The module `on_etcd` runs them on one server.
         #[cfg(feature = "etcd")]
         const CASES: &[(&str, fn(&dyn Metastorage))] = &[$((stringify!($case), $module::$case)),*];
     };

@@ -15,21 +15,24 @@ use leasehold_stores::sled::SledStore;
 use crate::contract::run;
 use crate::sled::{open, open_deferred, open_logged};
 
-/// The variable with the child's directory.
+/// The environment variable that tells the child process the directory of its store.
 const DIRECTORY: &str = "LEASEHOLD_TEST_KILL_DIRECTORY";
-/// The variable that is set if the child defers its syncs.
+/// If this environment variable is set, the child process opens its store with `defer_sync`.
 const DEFERRED: &str = "LEASEHOLD_TEST_KILL_DEFERRED";
-/// Revisions between two deferred syncs. Some are compacted before their sync.
+/// A child that defers its syncs writes this many revisions between two of them. That is more than
+/// [`KEPT_REVISIONS`], so some revisions are compacted before they are synced.
 const REVISIONS_PER_SYNC: Revision = 15;
 const DEFAULT_KILLS: u64 = 100;
-/// The variable with another number of kills. It is also the seed.
+/// The environment variable that overrides [`DEFAULT_KILLS`]. The number is also the seed for the
+/// times of the kills.
 const KILLS: &str = "LEASEHOLD_TEST_KILLS";
 /// Number of revisions that the child does not compact.
 const KEPT_REVISIONS: Revision = 8;
 const LARGE_VALUE_BYTES: usize = 190_000;
 
-/// The operations of a revision. They depend only on its number: a small or large value, the
-/// revision itself, new rows, and the deletion of an earlier row.
+/// The transaction that the child writes at a revision. It depends only on the revision, so that
+/// the parent can verify it. It puts a small or large value, the revision itself and some new keys,
+/// and deletes an earlier key.
 fn operations(revision: Revision) -> Vec<Op> {
     let mut random = SplitMix64::new(revision);
     let large = random.below(2) == 0;
@@ -52,7 +55,7 @@ fn operations(revision: Revision) -> Vec<Op> {
     ops
 }
 
-/// The keys of the rows that a revision creates.
+/// The one to three new keys that the child's transaction creates at a revision.
 fn row_keys(revision: Revision) -> impl Iterator<Item = Bytes> {
     (0..=revision % 3).map(move |row| row_key(revision, row))
 }
@@ -69,7 +72,8 @@ fn child_writer() {
     };
     let (store, revisions_per_sync) = match std::env::var_os(DEFERRED) {
         Some(_) => (open_deferred(Path::new(&path)), REVISIONS_PER_SYNC),
-        // Its large values go to sled directly.
+        // This child uses the commit log. Its large values still go straight to sled, so the kills
+        // hit both.
         None => (open_logged(Path::new(&path)), 1),
     };
     let mut out = std::io::stdout();
@@ -101,7 +105,8 @@ fn killed_process_loses_no_acknowledged_revision() {
     let kills = std::env::var(KILLS).map_or(DEFAULT_KILLS, |kills| kills.parse().unwrap());
     let mut random = SplitMix64::new(kills);
     let mut before = Progress::default();
-    // On a busy machine the child needs longer for its first write, so the time adapts.
+    // On a busy machine the child needs longer for its first write. So the longest delay before a
+    // kill grows whenever a child has written nothing, and shrinks otherwise.
     let (mut without_progress, mut max_us) = (0, 150_000);
     for kill in 0..kills {
         let (after, is_deferred) = (Duration::from_micros(random.below(max_us)), kill % 2 == 1);

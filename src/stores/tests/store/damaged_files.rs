@@ -32,7 +32,8 @@ fn read(path: &Path) -> Result<usize, StoreError> {
     for revision in compacted + 1..=store.revision()? {
         store.get(b"large", Some(revision))?;
     }
-    // sled takes damage in its log for the end of the log. The store has to detect that.
+    // sled treats a damaged byte as the end of its log. The store must refuse to open then, so a
+    // store that has opened has all revisions.
     assert_eq!(store.revision()?, TRANSACTIONS);
     Ok(store.range(&Range::default())?.len())
 }
@@ -75,7 +76,8 @@ fn store_with_a_flipped_bit_is_read_or_refused() {
     assert!(refused > 5, "only {refused} of 48 were detected");
 }
 
-/// Uses earlier files of the store instead of a truncated log.
+/// Instead of truncating sled's log, this test combines an earlier copy of the store with the later
+/// revision file, which has the same effect.
 #[test]
 fn truncated_log_is_refused_until_the_revision_file_is_deleted() {
     let folder = tempfile::tempdir().unwrap();
@@ -102,7 +104,7 @@ fn truncated_log_is_refused_until_the_revision_file_is_deleted() {
             "{error}"
         );
     }
-    // Deleting the file accepts the loss.
+    // By deleting the revision file, an operator accepts the loss, and the store opens again.
     fs::remove_file(&revision_file).unwrap();
     assert_eq!(read(&earlier), Ok(8));
     assert!(revision_file.exists());
@@ -121,7 +123,8 @@ fn damaged_commit_log_is_refused_and_left_unchanged() {
     copy_files(&running, &killed, true);
     let log_file = killed.join("leasehold.log");
     let intact = fs::read(&log_file).unwrap();
-    // After a crash of the machine, the revision file may show no loss.
+    // Empty the revision file, as a crash of the machine may do. The damage must then be detected
+    // from the commit log alone.
     fs::write(killed.join("leasehold.revision"), []).unwrap();
     let is_refused = || matches!(open_existing(&killed), Err(StoreError::Damaged(_)));
     for position in [0, 3, 30, intact.len() / 2] {

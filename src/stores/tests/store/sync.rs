@@ -15,9 +15,9 @@ use leasehold_stores::sled::{SledOptions, SledStore};
 
 use crate::contract::{bytes, run};
 
-/// The variable with the child's directory.
+/// The environment variable that tells the child process the directory of its store.
 const DIRECTORY: &str = "LEASEHOLD_TEST_SYNC_DIRECTORY";
-/// The variable for a child that does not sync.
+/// If this environment variable is set, the child process does not sync its writes.
 const SKIP_SYNC: &str = "LEASEHOLD_TEST_SYNC_SKIP";
 const TRANSACTIONS: u64 = 12;
 
@@ -37,7 +37,8 @@ fn child_writer() {
     };
     let store = SledStore::open(Path::new(&path), options).unwrap();
     for revision in 1..=TRANSACTIONS {
-        // Every other value is large, with the marker in its last chunk.
+        // Every second value is large enough to be stored as a chunk. Each ends with a text that
+        // identifies its revision in the trace.
         let mut value = vec![b'.'; if revision % 2 == 0 { 20_000 } else { 0 }];
         value.extend(marker(revision).bytes());
         let revision = run(&store, vec![Op::Put(bytes("key"), value.into())]).revision;
@@ -46,7 +47,7 @@ fn child_writer() {
             .unwrap();
         out.flush().unwrap();
     }
-    // Closing would sync.
+    // Exit without dropping the store, because closing it would sync.
     std::process::exit(0);
 }
 
@@ -101,7 +102,8 @@ fn acknowledgements(trace: &str) -> BTreeMap<u64, bool> {
         let call = call.trim_start();
         if call.ends_with("<unfinished ...>") {
             if let Some(revision) = acknowledged_revision(call) {
-                // The start of the call counts, not its end.
+                // An acknowledgement counts from the start of its system call, so the sync must
+                // have ended by now.
                 acknowledged.insert(revision, is_synced(revision, &written, &syncs));
             }
             unfinished.insert(thread, (call, now));

@@ -16,7 +16,8 @@ use crate::formats::compare::times::{
 };
 use crate::output::{CommandError, count, counted, print};
 
-/// Prints the comparison of the requests, without the encodings that compress nothing.
+/// Prints the short report of `--exchange`, which covers only client requests. Version 0 is the
+/// baseline, and other encodings are shown only if their compression saves bytes.
 pub(super) fn run_requests() -> Result<(), CommandError> {
     let mut requests = with_progress(compare_requests)?;
     requests.entries.retain(|entry| {

@@ -1,4 +1,7 @@
 //! [`Comparison`]: the figures of `compare --all` for whole batches.
+//!
+//! It prints the sizes and times of all formats, and estimates how many bytes a cluster with this
+//! batch would store in a day. `renewals.rs` does the same for deltas.
 
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList};
@@ -48,7 +51,8 @@ impl Comparison {
                 format,
                 snapshot_every: 1,
             };
-            // A format without a result may be far too large for this batch.
+            // Skip a format that could not be measured, because the batch may be far too large in
+            // it.
             if times.get(format.name()).is_some()
                 && let Some(written) = Written::in_next_day(scenario, batch, storage)
             {
@@ -84,8 +88,10 @@ impl Comparison {
         (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
     }
 
-    /// What a cluster writes in the next day, during which its leases get older. No cluster stores
-    /// compressed batches, so those keep their present size.
+    /// The bytes that a cluster would write in the next day in this variant. The estimate allows
+    /// for the leases getting older, which makes a batch larger. The zstd variants have no such
+    /// estimate, because no cluster stores them, so their batch is assumed to keep its present
+    /// size.
     fn written(&self, variant: FormatVariant, entry: &Measurement) -> Written {
         let stored_format = match variant.format {
             Format::Compact => self.compact,
@@ -262,7 +268,8 @@ mod tests {
     use super::*;
     use crate::output::assert_fits_80_columns;
 
-    /// The largest figures that the command can show.
+    /// A comparison with the largest figures that the command can show, to test the width of its
+    /// tables.
     fn largest_comparison(model: Model) -> Comparison {
         let time = Timing {
             min: 0.9,

@@ -1,5 +1,8 @@
 //! [`Variation`]: applies flags such as `--tables`, `--nodes` and `--leases` to a generated
 //! workload.
+//!
+//! A generated workload is a named set of parameters from which a batch of leases is generated,
+//! without a simulation.
 
 use std::time::Duration;
 
@@ -14,15 +17,17 @@ use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
 /// What the user has chosen for a generated workload. Everything else stays as it is in that
 /// workload.
 pub(super) struct Variation<'a> {
-    /// Has the values of the settings in `given`.
+    /// The size of the cluster. A field generally applies only if `given` says that the user has
+    /// set it.
     pub cluster: ClusterShape,
     pub given: &'a Settings,
     pub age: Option<Duration>,
-    /// In percent.
+    /// The share of the leases that have changed recently, in percent.
     pub churn: Option<u64>,
     /// The exact number of leases.
     pub leases: Option<u32>,
-    /// The point of a sweep for which the batch is generated. The other fields include its value.
+    /// If a flag has a list of values, the value for which this batch is generated. The other
+    /// fields already reflect it.
     pub point: Option<Point>,
 }
 
@@ -56,7 +61,8 @@ impl Variation<'_> {
     fn vary(&self, original: Generator) -> Result<Generator, CommandError> {
         let cluster = &self.cluster;
         let mut varied = original;
-        // With some models, zones replace the tables although `tables` is not given.
+        // With some models, `--zones` sets the number of tables to 0. That must apply although the
+        // user has not given `tables`.
         let tables = if self.given.is_given("tables") || cluster.tables == 0 {
             cluster.tables
         } else {
@@ -99,8 +105,9 @@ impl Variation<'_> {
         Ok(generator)
     }
 
-    /// Changes the number of the objects, or their size if their number is given. The keys are the
-    /// names of both settings.
+    /// Resizes the tables or distribution zones in `objects` so that they have `leases` leases. It
+    /// changes their number, or their partitions if the user has given their number. `count_key`
+    /// and `partitions_key` are the names of these two settings.
     fn resize_objects(
         &self,
         objects: Objects,
@@ -127,7 +134,8 @@ impl Variation<'_> {
     }
 }
 
-/// The name and the description of a batch. They are the same for all points of a sweep.
+/// The name and the description of a generated batch. A flag with a list of values is left out, so
+/// that all batches of the list get the same texts.
 fn describe(
     sample: Sample,
     original: &Generator,

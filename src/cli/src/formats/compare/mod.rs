@@ -1,4 +1,11 @@
 //! `leasehold compare`: compares size and speed of the formats on one batch.
+//!
+//! The batch is called the *subject* (see `subject.rs`). If a flag such as `--leases` has a list of
+//! values, the command measures a batch for each value. Such a series is a *sweep*, and each of its
+//! values is a *point*.
+//!
+//! The crate `leasehold-compare` does the measuring. This module chooses the report from the flags,
+//! and its submodules format the results.
 
 mod exchange;
 mod formats;
@@ -26,7 +33,7 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_scenario::keys;
 use serde_json::json;
 
-use crate::args::given::Given;
+use crate::args::user_settings::UserSettings;
 use crate::basis::Basis;
 use crate::formats::compare::formats::Comparison;
 use crate::formats::compare::renewals::RenewalComparison;
@@ -96,7 +103,8 @@ pub(crate) struct Compare {
     force: bool,
 }
 
-/// The settings on which the bytes per day rest.
+/// The settings that the estimate of the bytes per day depends on. The report of `--all` lists
+/// them.
 const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
 
 /// These settings give the number of heartbeats, which are a part of the bytes per day.
@@ -135,7 +143,7 @@ pub(crate) fn describe_settings(command: Command) -> Command {
 }
 
 impl Compare {
-    pub(crate) fn run(mut self, given: &Given) -> Result<(), CommandError> {
+    pub(crate) fn run(mut self, given: &UserSettings) -> Result<(), CommandError> {
         let mut unused = Unused::new(given);
         self.remove_unused(given, &mut unused)?;
         let points = self.subject.points(given)?;
@@ -155,7 +163,8 @@ impl Compare {
             return self.sweep(given, &points);
         }
         let (subject, basis) = self.subject.load(given, None)?;
-        // The other reports have this paragraph in their title.
+        // Say on standard error that the start times of some leases are assumed. The other text
+        // reports say that in their title.
         if subject.assumed_starts().is_some() && (self.exchange || !self.is_text()) {
             print_message(subject.assumed_starts_text().trim_end());
         }
@@ -197,7 +206,7 @@ impl Compare {
     /// Moves everything that is given, but has no effect on the chosen report, to `unused`.
     fn remove_unused(
         &mut self,
-        given: &Given,
+        given: &UserSettings,
         unused: &mut Unused<'_>,
     ) -> Result<(), CommandError> {
         self.choose_report(unused);
@@ -246,8 +255,9 @@ impl Compare {
         Ok(())
     }
 
-    /// Keeps one report and one kind of output. clap can't do that, because it ignores the
-    /// conflicts of a file's keys.
+    /// Keeps one kind of report and one output format, and notes the others as unused. clap refuses
+    /// conflicting flags on the command line, but it does not see conflicts with the keys of a
+    /// settings file.
     fn choose_report(&mut self, unused: &mut Unused<'_>) {
         let report = unused.choose(&[
             ("steps", self.steps),
@@ -268,7 +278,7 @@ impl Compare {
     }
 
     /// Refuses flags that contradict each other.
-    fn check_flags(&self, given: &Given, points: &[Point]) -> Result<(), CommandError> {
+    fn check_flags(&self, given: &UserSettings, points: &[Point]) -> Result<(), CommandError> {
         if let Some(report) = self.other_report_flag()
             && let Some(output) = first_given(&[("csv", self.csv), ("html", self.html.is_some())])
         {
@@ -291,7 +301,7 @@ impl Compare {
     }
 
     /// Measures one batch after the other, so that only one is in memory.
-    fn sweep(&self, given: &Given, points: &[Point]) -> Result<(), CommandError> {
+    fn sweep(&self, given: &UserSettings, points: &[Point]) -> Result<(), CommandError> {
         let bar = progress_bar("{msg} {wide_bar} {percent:>3} %");
         bar.set_length(100);
         let status_line = StatusLineGuard::new(&bar);
@@ -300,8 +310,8 @@ impl Compare {
             let name = format!("{} {}", point.title(), point.text());
             bar.set_position(0);
             bar.set_message(format!("{} of {}: {name}", index + 1, points.len()));
-            // The bar limits its rate of drawing, and the first round of a large batch is seconds
-            // away.
+            // Draw the new message at once. The bar limits how often it redraws, and with a large
+            // batch the next update is seconds away.
             bar.force_draw();
             let (subject, _) = self.subject.load(given, Some(point))?;
             let batch = subject.batch();
@@ -456,7 +466,8 @@ fn main_formats(times: &CodecTimes) -> CodecTimes {
     times
 }
 
-/// The default report. For the workload `reference`, it quotes the ticket.
+/// The default report. For the workload `reference`, it also quotes the times from Ignite's ticket
+/// IGNITE-23496.
 fn overview_text(subject: &Subject, times: &CodecTimes) -> String {
     let overview = Overview::new(subject, main_formats(times));
     if subject.is_reference() {

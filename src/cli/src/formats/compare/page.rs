@@ -16,7 +16,8 @@ const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a
 /// The smallest distance between two labels of the horizontal axis, percent of its length.
 const MIN_LABEL_DISTANCE: f64 = 14.0;
 
-/// One figure of each format: as bars for one batch, and as lines over the points of a sweep.
+/// A chart that compares the formats in one figure, such as the size. It has bars if one batch was
+/// measured, and lines if a flag had a list of values.
 struct Chart {
     title: &'static str,
     /// The figure of the format with this name. `None` if the format can't store the batch.
@@ -113,7 +114,8 @@ impl Chart {
     }
 
     fn bars(&self, batch: &Overview) -> String {
-        // A coarse clock can measure times of 0.
+        // Start above 0 to avoid dividing by zero, because a coarse clock can measure every time as
+        // 0.
         let longest = self
             .values(batch)
             .into_iter()
@@ -197,7 +199,8 @@ struct LogAxis {
 }
 
 impl LogAxis {
-    /// The shortest axis that has all positive values. A coarse clock can measure a time of 0.
+    /// The shortest axis that covers all positive values. Zeros, which a coarse clock can measure,
+    /// have no logarithm and are ignored.
     fn around(values: impl Iterator<Item = f64> + Clone) -> Self {
         let exponents = values.filter(|value| *value > 0.0).map(f64::log10);
         let lowest = exponents.clone().reduce(f64::min).unwrap_or_default();

@@ -1,4 +1,6 @@
 //! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
+//!
+//! `compare --all` prints these figures after those of whole batches.
 
 use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::rounds::Rounds;
@@ -23,7 +25,7 @@ struct RenewalSeries {
     changed: usize,
     snapshot_bytes: usize,
     mean_delta_bytes: f64,
-    /// Includes the snapshot.
+    /// The mean bytes per renewal, including the renewals that are stored as a snapshot.
     mean_renewal_bytes: f64,
     make: Timing,
     apply: Timing,
@@ -37,7 +39,8 @@ impl RenewalSeries {
             with_progress(|on_progress| DeltaSeries::measure(batch, changed, deltas, on_progress));
         let series = series.map_err(|error| error.to_string())?;
         let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(&series.last_batch) {
-            // These deltas replace each other, and no snapshot follows.
+            // If no lease changes, each delta replaces the previous one. No snapshot is ever due,
+            // so every renewal costs just one such delta.
             Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
             _ => (
                 series.delta_bytes as f64 / f64::from(deltas),
@@ -56,11 +59,13 @@ impl RenewalSeries {
     }
 }
 
-/// A series without changed leases, and one with `changed` leases per renewal.
+/// Compares two series of deltas: one in which the renewals change no lease, and one in which each
+/// renewal also grants some leases.
 pub(super) struct RenewalComparison {
     snapshot_every: u32,
     writes_per_day: f64,
-    /// Size of everything that is stored in a day in addition to the records.
+    /// The bytes per day that are stored besides the snapshots and deltas: keys, size records and
+    /// heartbeats.
     bookkeeping_bytes_per_day: f64,
     series: Result<Vec<RenewalSeries>, String>,
 }

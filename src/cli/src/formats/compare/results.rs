@@ -17,20 +17,21 @@ const CSV_HEADER: &str = "leases,format,bytes,encode_min_us,encode_median_us,enc
 /// The results of one batch, or of batches that differ in the value of one flag.
 #[derive(Default)]
 pub(super) struct Results {
-    /// The workload, file, directory or URL.
+    /// The name of the workload, file, directory or URL that the batches came from.
     name: String,
     pub description: String,
     /// A sentence on the partitions without a lease, if there are any.
     pub gaps_note: Option<String>,
     /// A sentence on the leases whose start is assumed, if there are any.
     pub age_note: Option<String>,
-    /// In the order of their points.
+    /// The measured batches, in ascending order of the value in which they differ.
     pub batches: Vec<MeasuredBatch>,
 }
 
 /// The results of one batch.
 pub(super) struct MeasuredBatch {
-    /// A batch outside of a sweep has its number of leases here.
+    /// The value of the listed flag for this batch. If no flag has a list, this is the batch's
+    /// number of leases.
     pub point: Point,
     pub overview: Overview,
     assumed_starts: Option<AssumedStarts>,
@@ -41,7 +42,8 @@ impl MeasuredBatch {
         self.point.describe(self.overview.leases)
     }
 
-    /// The point, if it needs a column of its own. All tables have a column for the leases.
+    /// The value that distinguishes this batch, if the output needs an extra column for it. `None`
+    /// for a number of leases, which always has a column.
     fn extra_column(&self) -> Option<Point> {
         Some(self.point).filter(|point| !matches!(point, Point::Leases(_)))
     }
@@ -93,8 +95,9 @@ impl Results {
         notes
     }
 
-    /// Sentences on the age of the leases in a sweep: whether it is assumed, and the saving of the
-    /// last batch after a month. The title of a single batch says the same.
+    /// Notes for a report of several batches: whether the age of the leases is assumed, and how
+    /// much `compact` would save on the last batch if it were a month old. A report of one batch
+    /// has this in its title.
     pub(crate) fn notes_on_age(&self) -> Vec<String> {
         let mut notes = Vec::from_iter(self.age_note.clone());
         if let Some(batch) = self.batches.last()
@@ -149,7 +152,8 @@ impl Results {
         rows
     }
 
-    /// A table for each batch, because a column for the points would not fit 80 columns.
+    /// The text report. Each batch gets its own table, because one table with an extra column to
+    /// tell the batches apart would not fit into 80 columns.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}.\n\n", self.description);
         for batch in &self.batches {

@@ -1,4 +1,5 @@
-//! `leasehold compare --sketches`: key statistics as octets against JSON.
+//! `leasehold compare --sketches`: compares the size and the speed of the binary encoding of key
+//! statistics with those of JSON.
 
 use leasehold_compare::sketches::{Entry, compare};
 use leasehold_compare::table::{TableRow, format_table};
@@ -10,7 +11,8 @@ use crate::formats::compare::times::{
 };
 use crate::output::{CommandError, counted, print};
 
-/// Measures the first sample, or with `all` or `json` each one.
+/// Measures both encodings on a sample of key statistics, and prints the result. With `all` or
+/// `json` it measures every sample instead of only the first.
 pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
     let mut entries = Vec::new();
     for sample in SketchSample::all() {

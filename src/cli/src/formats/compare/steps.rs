@@ -1,4 +1,8 @@
 //! `leasehold compare --steps`: what each step from `naive` to `compact` saves.
+//!
+//! A step is one change to the encoding, as listed in Ignite's ticket IGNITE-23496 or found in
+//! Ignite's code. The batch is really encoded after each step, and once more with only that step
+//! left out.
 
 use indicatif::ProgressBar;
 use leasehold_compare::gaps::check_measurable;
@@ -22,17 +26,18 @@ pub(super) struct StepSizes {
     naive: usize,
     steps: Vec<StepSize>,
     columnar: usize,
-    /// A renewal that changes no holder.
+    /// The size of the delta for a renewal that changes no holder. `None` if no such delta can be
+    /// encoded.
     delta: Option<usize>,
 }
 
 struct StepSize {
     step: LayoutStep,
-    /// With the steps before this one.
+    /// The size in bytes with only the earlier steps applied.
     before: usize,
-    /// With these steps and this one.
+    /// The size in bytes with the earlier steps and this one applied.
     after: usize,
-    /// With all steps except this one.
+    /// The size in bytes with all steps applied except this one.
     without: usize,
 }
 
@@ -55,7 +60,8 @@ struct Line {
 }
 
 impl StepSizes {
-    /// Writes the batch in each layout, and verifies that it is read back unchanged.
+    /// Encodes the batch after each step, and with each single step left out. Verifies that each of
+    /// these encodings is read back unchanged.
     pub(crate) fn measure(subject: &Subject) -> Result<Self, CommandError> {
         let batch = subject.batch();
         check_measurable(batch).context(subject.name())?;

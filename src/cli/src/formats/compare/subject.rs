@@ -1,4 +1,7 @@
 //! [`SubjectArgs`]: the flags that select the batch of `compare`.
+//!
+//! The batch that is measured is called the *subject*. It comes from a file, a data directory, a
+//! running instance, or a named workload that flags such as `--nodes` can vary.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,10 +18,10 @@ use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
 use serde_json::Value;
 
-use crate::args::given::Given;
 use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
 use crate::args::usage::describe_source;
+use crate::args::user_settings::UserSettings;
 use crate::basis::Basis;
 use crate::formats::compare::generator::Variation;
 use crate::formats::compare::sweep::{self, Point};
@@ -32,7 +35,8 @@ use crate::query::{Client, Source, open_data};
 pub(super) const SHAPE_SETTINGS: [&str; 5] =
     ["tables", "partitions", "zones", "zone-partitions", "nodes"];
 
-/// 50 years. The clock of the leases starts in 1970.
+/// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
+/// much older.
 const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
 /// Selects a batch.
@@ -77,18 +81,20 @@ pub(super) struct SubjectArgs {
 }
 
 impl SubjectArgs {
-    /// The points of the sweep. Empty if the flags select one batch without `--leases`.
-    pub(crate) fn points(&self, given: &Given) -> Result<Vec<Point>, CommandError> {
+    /// The values of the flag that has a list, one for each batch to measure. Empty if there is
+    /// only one batch and `--leases` is not given.
+    pub(crate) fn points(&self, given: &UserSettings) -> Result<Vec<Point>, CommandError> {
         sweep::points(given, &self.leases, &self.age)
     }
 
-    /// Keeps one source of the batch, and only those flags and settings that vary it. Reads the
-    /// file, because its content decides whether `--age` has an effect.
-    /// `why_no_batch` is the reason why the report needs no batch, if it needs none. Returns
-    /// whether the batch has generated distribution zones.
+    /// Chooses one source for the batch, and moves the flags and settings that have no effect on
+    /// that source to `unused`. Returns whether the batch is generated and has distribution zones.
+    ///
+    /// If the chosen report needs no batch at all, `why_no_batch` has the reason for the warning.
+    /// An input file is read here, because its content decides whether `--age` has an effect.
     pub(crate) fn remove_unused(
         &mut self,
-        given: &Given,
+        given: &UserSettings,
         why_no_batch: Option<&str>,
         unused: &mut Unused<'_>,
     ) -> Result<bool, CommandError> {
@@ -192,11 +198,12 @@ impl SubjectArgs {
             .filter(|path| *path != Path::new("-") && path.is_dir())
     }
 
-    /// Returns the batch, and the settings of its cluster below the given ones. `point` is one of
-    /// the [`points`](Self::points).
+    /// Loads or generates the batch. Also returns the settings of its cluster, overridden by those
+    /// that the user has given. If a flag has a list, `point` is the value to use, one of the
+    /// [`points`](Self::points).
     pub(crate) fn load(
         &self,
-        given: &Given,
+        given: &UserSettings,
         point: Option<Point>,
     ) -> Result<(Subject, Basis), CommandError> {
         let mut settings = given.settings.clone();
@@ -225,7 +232,8 @@ impl SubjectArgs {
         if stored.is_none() && generator.is_none() {
             basis.scenario.cluster.tables = 0;
         }
-        // Of the timings, only these two matter: they give the number of renewals per day.
+        // Of all timings, only the tick and the lease interval must be valid, because they give the
+        // number of renewals per day.
         let timings = &mut basis.scenario.timings;
         timings.tick = timings.tick.max(MILLISECOND);
         if timings.lease_interval.is_zero() {
@@ -279,7 +287,8 @@ impl SubjectArgs {
             }
         };
         live::abort_on_signal()?;
-        // After deltas, the dictionary can have nodes that a whole batch would leave out.
+        // Normalize the batch. If it was built from deltas, its dictionary can still list nodes
+        // without a lease, which would add to the measured size.
         Ok(Some((Subject::new(&name, batch.normalized())?, basis)))
     }
 }
@@ -295,7 +304,8 @@ fn parse_age(text: &str) -> Result<Duration, String> {
     if age > MAX_AGE {
         return Err("the age must be at most 50 years".to_owned());
     }
-    // Leases have no finer times, so two ages of a list would otherwise give the same batch.
+    // Round down to milliseconds, the resolution of lease times. Otherwise two different ages in a
+    // list could give the same batch.
     Ok(Duration::from_millis(age.millis()))
 }
 

@@ -1,17 +1,22 @@
 //! [`Point`]: one value of the list that `--leases`, `--nodes`, `--partitions` or `--age` has.
+//!
+//! `compare` measures one batch for each value of such a list. The whole series is called a
+//! *sweep*.
 
 use std::time::Duration;
 
 use leasehold_format::model::time::DurationExt;
 
-use crate::args::given::Given;
 use crate::args::leases::parse_count;
+use crate::args::user_settings::UserSettings;
 use crate::output::{CommandError, count, counted, short_duration};
 
-/// Each batch of a list takes seconds to measure.
+/// Maximum number of values in a list. It is low because each value gives a batch that takes
+/// seconds to measure.
 const MAX_BATCHES: usize = 20;
 
-/// The value that distinguishes a batch from the others of its sweep.
+/// One value from the list that a flag of `compare` has. The command measures one batch for each
+/// value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Point {
     Leases(u32),
@@ -79,10 +84,10 @@ impl Point {
     }
 }
 
-/// The points of the only flag that has a list, ascending and without repetitions. If no flag has
-/// one, a single value of `--leases` is the only point.
+/// The values of the flag that has a list, ascending and without repetitions. Fails if several
+/// flags have a list. If none has one, the result is the single value of `--leases`, or empty.
 pub(super) fn points(
-    given: &Given,
+    given: &UserSettings,
     leases: &[u32],
     ages: &[Duration],
 ) -> Result<Vec<Point>, CommandError> {
@@ -115,9 +120,10 @@ pub(super) fn points(
     Ok(points)
 }
 
-/// The points of the flag of a setting. Empty unless it has several values.
+/// The values of the flag `name`, each converted with `point`. Empty unless the flag has several
+/// values.
 fn list_of_setting(
-    given: &Given,
+    given: &UserSettings,
     name: &str,
     point: fn(u32) -> Point,
 ) -> Result<Vec<Point>, CommandError> {

@@ -1,4 +1,7 @@
 //! The times in the ticket IGNITE-23496, which `compare` shows for the workload `reference`.
+//!
+//! That ticket of Apache Ignite replaced the format `naive` by `compact`. The workload `reference`
+//! is fitted to the sizes in the ticket, so the times can be compared.
 
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::LeaseList;
@@ -33,13 +36,14 @@ pub(super) const TICKET: [TicketResult; 2] = [
 const FITTED_NOTE: &str =
     "The ticket lists no leases, so we chose a shape and a seed that give its sizes.";
 
-/// Follows the number of rounds on its line.
+/// The end of the note below the table. It continues the line that gives the number of rounds, so
+/// its own first line is short.
 const TICKET_NOTE: &str = "\
 Java's are means
 from another machine. The last row begins and ends with a sorted Vec of leases
 that borrow their names. Our naive is fast because it copies constant bytes.";
 
-/// The table and its notes.
+/// The table that compares our times with those in Ignite's ticket, and the notes below it.
 pub(super) fn text(times: &CodecTimes) -> String {
     format!(
         "{}\n{FITTED_NOTE}\nleasehold's times are medians of {} rounds, without a store. {TICKET_NOTE}\n",

@@ -1,4 +1,6 @@
-//! Shows the progress and the times of all comparisons.
+//! Helpers that all reports of `compare` share: the progress bar, the formatting of measured times,
+//! and the warnings that the times may be unreliable. A measurement repeats its work many times,
+//! and each repetition is a *round*.
 
 use std::time::SystemTime;
 
@@ -41,8 +43,9 @@ pub(super) fn page_fault_warning(rounds: &[Rounds]) -> Option<&'static str> {
     rounds.iter().find_map(|rounds| rounds.page_fault_warning())
 }
 
-/// Prints the reasons to distrust the times. Another attempt would have the same page faults, so
-/// their warning is a part of a report in text. All other warnings go to standard error.
+/// Warns if the measured times are unreliable. The warning about page faults goes into a text
+/// report itself, because running the command again would not help. All other warnings go to
+/// standard error.
 pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), CommandError> {
     match page_fault_warning(rounds) {
         Some(warning) if is_text => print(&format!("\nWarning: {warning}\n"))?,

@@ -1,24 +1,29 @@
 //! [`Unused`]: the flags and the keys of `--config` that have no effect on a report.
+//!
+//! `compare` has several reports, and each uses only some of the settings. It warns of the others
+//! instead of ignoring them silently.
 
 use std::collections::BTreeMap;
 
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::key_named;
 
-use crate::args::given::Given;
+use crate::args::user_settings::UserSettings;
 use crate::output::{warn, wrapped_text};
 
-/// Collects what has no effect, so that one warning can name all that has the same reason.
+/// Collects the flags and settings that have no effect on the chosen report. Those with the same
+/// reason share one warning.
 pub(super) struct Unused<'a> {
-    given: &'a Given,
+    given: &'a UserSettings,
     /// The given settings that do have an effect.
     used: Settings,
-    /// The names for each reason. A reason continues the words "has no effect".
+    /// The names of the unused flags and settings, by reason. A reason completes the words "has no
+    /// effect", for example "without --all".
     names: BTreeMap<String, Vec<String>>,
 }
 
 impl<'a> Unused<'a> {
-    pub(crate) fn new(given: &'a Given) -> Self {
+    pub(crate) fn new(given: &'a UserSettings) -> Self {
         Self {
             given,
             used: given.settings.clone(),
@@ -59,7 +64,7 @@ impl<'a> Unused<'a> {
     }
 
     /// Prints the warnings, and returns what was given without the unused settings.
-    pub(crate) fn warn(self) -> Given {
+    pub(crate) fn warn(self) -> UserSettings {
         let file = self.given.config.as_deref().unwrap_or_default();
         for (reason, names) in &self.names {
             let (flags, keys): (Vec<_>, Vec<_>) = names.iter().partition(|name| self.is_flag(name));
@@ -68,7 +73,7 @@ impl<'a> Unused<'a> {
             warn_of("", &flags, reason);
             warn_of(&format!("{file}: "), &keys, reason);
         }
-        Given {
+        UserSettings {
             settings: self.used,
             ..self.given.clone()
         }
@@ -82,7 +87,8 @@ fn warn_of(place: &str, names: &[String], reason: &str) {
         [name] => format!("{name} has"),
         [others @ .., last] => format!("{} and {last} have", others.join(", ")),
     };
-    // The prefix counts for the width of the first line.
+    // `warn` adds the prefix itself. It is included here only for the wrapping, because it takes up
+    // room on the first line.
     let text = wrapped_text(&format!("{PREFIX}{place}{subject} no effect {reason}"));
     warn(text.strip_prefix(PREFIX).unwrap_or(&text));
 }

@@ -1,5 +1,10 @@
 //! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, or by
 //! table.
+//!
+//! The figures come from the size records that are stored with the batches, so they outlive the
+//! batches. A *row* in these modules is the size record of a single batch. After a day by default,
+//! such records are *merged* into sums of 10 minutes. A *bucket* is the sum of all batches in a
+//! span of time.
 
 mod source;
 mod tables;
@@ -197,7 +202,7 @@ impl Sizes {
         self.print_damage(report.damaged)
     }
 
-    /// Prints the newest `count` rows before `until`.
+    /// Prints the size records of the newest `count` batches before `until`.
     fn print_last(
         &self,
         source: &Source,
@@ -205,7 +210,8 @@ impl Sizes {
         until: Option<ClusterTime>,
     ) -> Result<(), CommandError> {
         let rows = source.last_size_records(count, until)?;
-        // The report of the same time says whether rows are missing, and why.
+        // Also fetch the totals for the same time range, because they say whether size records are
+        // missing because they were merged or damaged.
         let is_short = rows.len() < count;
         let since = match rows.first() {
             Some(first) if !is_short => first.time,
@@ -231,7 +237,8 @@ impl Sizes {
         self.print_damage(report.damaged)
     }
 
-    /// Says that the output lacks batches. With JSON and CSV, this is a warning.
+    /// If size records were damaged, says that the figures lack their batches. With JSON and CSV
+    /// this is a warning on standard error.
     fn print_damage(&self, damaged: Option<DamagedRange>) -> Result<(), CommandError> {
         let Some(damaged) = damaged else {
             return Ok(());
@@ -249,7 +256,7 @@ impl Sizes {
         !self.json && !self.csv
     }
 
-    /// Prints the single rows of a report that begins at `since`.
+    /// Prints one line for each batch in the time range of `report`, which begins at `since`.
     fn print_rows(
         &self,
         source: &Source,
@@ -257,7 +264,8 @@ impl Sizes {
         report: &SizeReport,
     ) -> Result<(), CommandError> {
         let summary = &report.summary;
-        // A running instance stores more rows in the meantime.
+        // Stop at the last batch that the totals include, because a running instance keeps storing
+        // new size records in the meantime.
         let until = Some(
             summary
                 .last_time
@@ -328,7 +336,8 @@ impl Sizes {
                 "No batch is stored in this range.\n"
             });
         }
-        // The latest batch may be far outside a range with an end.
+        // With `--until`, leave out the size of the latest batch, which may be much newer than the
+        // selected range.
         let latest = if self.range.has_end() {
             None
         } else {
@@ -337,7 +346,8 @@ impl Sizes {
         print_with(|out| text::write_result(out, summary, latest.as_ref()))
     }
 
-    /// Prints the details of `--all`, and at most two other lines.
+    /// Prints what follows the tables: the details of `--all`, a hint if there were outages, and a
+    /// note on an imported cluster.
     fn print_notes(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
         if summary.rows == 0 {
             return Ok(());
@@ -345,7 +355,8 @@ impl Sizes {
         if self.all {
             print_with(|out| text::write_details(out, summary, self.source.disk_bytes()))?;
         }
-        // Renewals can be regular while some partitions have no lease.
+        // Point to outages in this time, because the sizes don't reveal them: batches can be stored
+        // regularly while some partitions have no lease.
         let query = OutagesQuery {
             since: summary.first_time.map(PastTime::At),
             until: summary.last_time.map(PastTime::At),
@@ -368,8 +379,8 @@ impl Sizes {
     }
 }
 
-/// The size of the latest batch in each format. Size records can be read although that batch is
-/// damaged, so an error is a warning.
+/// The size of the latest batch in each format. If that batch is damaged, this only warns and
+/// returns `None`, because the size records can still be shown.
 fn format_sizes(source: &Source) -> Option<Formats> {
     match source.format_sizes() {
         Ok(formats) => Some(formats),
@@ -413,10 +424,10 @@ fn warn_if_range_is_exceeded(merged: MergedRange, since: ClusterTime, until: Opt
     }
 }
 
-/// Prints single rows as JSON or CSV, as they are read.
+/// Prints size records as JSON or CSV, page by page as they are read.
 struct RowExport {
     is_json: bool,
-    /// Number of printed rows.
+    /// The number of size records printed so far.
     rows: u64,
 }
 
@@ -454,8 +465,8 @@ impl RowExport {
     }
 }
 
-/// Writes the response of `GET /v1/sizes`, with one bucket per line, and that of `GET /v1/formats`
-/// in it.
+/// Writes the same JSON as `GET /v1/sizes`, with one bucket per line. The additional field
+/// `formats` has the response of `GET /v1/formats`.
 fn write_bucket_json(
     out: &mut impl Write,
     report: &SizeReport,

@@ -1,4 +1,5 @@
-//! Reads sizes from an instance or a store.
+//! Reads size records and their totals for `leasehold sizes` and `leases --at`, from a running
+//! instance or from a store.
 
 use std::num::NonZero;
 
@@ -16,7 +17,8 @@ use crate::output::CommandError;
 use crate::query::{Source, read_error};
 
 impl Source {
-    /// The sums of a range, single and merged rows.
+    /// The totals of the batches in a time range, in buckets of `width`. They include old batches
+    /// whose size records have been merged into sums.
     pub(crate) fn size_report(
         &self,
         since: ClusterTime,
@@ -46,7 +48,8 @@ impl Source {
         }
     }
 
-    /// The newest single row before `until`.
+    /// The size record of the newest batch before `until`. Old size records that have been merged
+    /// into sums are not found.
     pub(crate) fn last_size_record(
         &self,
         until: ClusterTime,
@@ -54,7 +57,8 @@ impl Source {
         Ok(self.last_size_records(1, Some(until))?.pop())
     }
 
-    /// The newest single rows before `until`, oldest first.
+    /// The size records of the newest `count` batches before `until`, oldest first. Old size
+    /// records that have been merged into sums are not included.
     pub(super) fn last_size_records(
         &self,
         count: usize,
@@ -75,7 +79,8 @@ impl Source {
         Ok(rows)
     }
 
-    /// Visits the single rows of a range in pages, oldest first.
+    /// Calls `visit` with each page of the size records in a time range, oldest first. Old size
+    /// records that have been merged into sums are not included.
     pub(super) fn for_each_size_page(
         &self,
         since: ClusterTime,

@@ -1,4 +1,7 @@
 //! The tables and the summary of `leasehold sizes`.
+//!
+//! `mod.rs` fetches the figures and chooses what to show. A *bucket* is the sum of all batches in a
+//! span of time.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -20,10 +23,12 @@ use crate::stored_text::{TIMES_NOTE, describe_stored};
 
 const LINE_WIDTH: usize = 80;
 
-/// A line becomes longer than [`LINE_WIDTH`] rather than its bar shorter than this.
+/// The minimum width of the bars. If the other columns leave less room, the lines get longer than
+/// [`LINE_WIDTH`].
 const MIN_BAR_WIDTH: usize = 4;
 
-/// Writes an empty line and a table of single rows, or nothing.
+/// Writes an empty line and a table with one line for each size record. Writes nothing if there are
+/// none.
 pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) -> io::Result<()> {
     if rows.is_empty() {
         return Ok(());
@@ -66,7 +71,8 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) 
         .write(out)
 }
 
-/// Writes an empty line and a table of buckets, or nothing.
+/// Writes an empty line and a table with one line for each span of time in the report. Writes
+/// nothing if there are none.
 pub(super) fn write_buckets(
     out: &mut impl Write,
     report: &SizeReport,
@@ -102,7 +108,8 @@ pub(super) fn write_buckets(
         .only_if(wide);
     let used = table.text().lines().map(str::len).max().unwrap_or(0);
     let bar_width = LINE_WIDTH.saturating_sub(used + 2).max(MIN_BAR_WIDTH);
-    // Bytes per time, because merged buckets can be wider than the others.
+    // The bars show bytes per millisecond and not bytes, because old sizes are merged into sums of
+    // 10 minutes, which can span more time than the other buckets.
     let rate = |bucket: &SizeBucket| {
         bucket.stored_bytes as f64 / bucket_width(bucket).max(report.by).millis() as f64
     };
@@ -116,7 +123,8 @@ pub(super) fn write_buckets(
     Ok(())
 }
 
-/// Says which buckets are wider than requested, if any are.
+/// A note if some lines of the report span more time than `--by` asks for. That happens for old
+/// sizes, which are kept only as sums of 10 minutes.
 pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
     let last = report
         .buckets
@@ -129,7 +137,8 @@ pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
     ))
 }
 
-/// Says which batches the sums lack.
+/// A note that the totals leave out the batches in a time range, because their size records were
+/// damaged.
 pub(super) fn describe_damage(damaged: DamagedRange) -> String {
     format!(
         "these figures lack batches whose size records were damaged,\nbetween {} and {} UTC",
@@ -248,7 +257,8 @@ fn period(summary: &SizeSummary) -> String {
     rounded_duration(times.map_or(Duration::ZERO, |(first, last)| last - first))
 }
 
-/// A duration that is rounded so that the batches of an hour show `1h`.
+/// Formats a rounded duration. The first and the last batch of an hour are slightly less than an
+/// hour apart, but should be shown as `1h`.
 fn rounded_duration(time: Duration) -> String {
     let millis = time.millis();
     let unit = match millis {

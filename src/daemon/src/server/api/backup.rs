@@ -20,11 +20,11 @@ use crate::server::app::{App, ShutdownSignal};
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, NoParameters, Query};
 
-/// Blocks that wait to be sent.
+/// Maximum number of blocks of a backup that wait to be sent to the client.
 const MAX_QUEUED_BLOCKS: usize = 4;
 
-/// Maximum time for which a backup keeps its revision from being compacted. A slower backup
-/// continues until that happens.
+/// Maximum time for which a backup protects its revision from history compaction. A slower backup
+/// goes on, but fails if the revision is then compacted.
 const MAX_PIN_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// `GET /v1/backup`. An interrupted backup lacks its end marker, by which readers detect it.
@@ -58,7 +58,8 @@ pub(crate) async fn backup(
         let _ = timeout(MAX_PIN_DURATION, task).await;
         drop((permit, pin));
     });
-    // Waits for the first block, so that a store error results in a problem response.
+    // Wait for the first block before the response begins, so that an early store error can still
+    // be reported with an error status.
     let first = match blocks.recv().await {
         Some(Err(WriteError::Store(error))) => return Err(error.into()),
         Some(first) => first,

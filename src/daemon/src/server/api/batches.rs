@@ -26,10 +26,10 @@ use crate::server::memory;
 use crate::view::View;
 
 const DEFAULT_ROWS: usize = 100;
-/// Maximum number of rows in a response.
+/// Maximum number of size records in a response.
 pub const MAX_ROWS: usize = 10_000;
 
-/// Revision that stored the batch.
+/// The response header with the revision at which the returned batch was stored.
 const REVISION_HEADER: HeaderName = HeaderName::from_static("leasehold-revision");
 
 /// Memory for a decoded batch, bytes per lease.
@@ -38,7 +38,7 @@ pub(crate) const BYTES_PER_ROW: usize = 64;
 /// Memory for a batch in its largest format, bytes per lease.
 const BYTES_PER_LEASE: usize = 256;
 
-/// Leases per chunk of a streamed response.
+/// Number of leases (one line each) in each piece of a streamed response body.
 const LINES_PER_CHUNK: usize = 16;
 
 /// The query of `GET /v1/batches`.
@@ -87,8 +87,8 @@ impl StoreQuery for BatchesQuery {
     }
 }
 
-/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest
-/// rows.
+/// `GET /v1/batches`: returns size records. With `since` but no `last`, these are the oldest ones
+/// from that time on. Otherwise they are the newest ones.
 pub(crate) async fn list(
     State(app): State<App>,
     Query(query): Query<BatchesQuery>,
@@ -123,7 +123,7 @@ pub(crate) struct BatchParameters {
 enum BatchEncoding {
     /// One JSON object per lease and line.
     JsonLines,
-    /// The stored record: a snapshot or a delta.
+    /// The bytes of the snapshot or the delta, exactly as they were stored.
     Stored,
     /// All leases in one of the formats.
     Format(Format),
@@ -165,7 +165,8 @@ pub(crate) async fn get_batch(
     let newest = app.view.leases();
     let leases = newest.as_ref().map_or(0, |newest| newest.batch.len());
     let bytes = match (encoding, newest) {
-        // The newest batch is in memory. All responses share it.
+        // The newest batch is in the view already and all responses share it, so this response
+        // needs no memory of its own.
         (BatchEncoding::JsonLines, Some(newest)) if revision.is_none() => {
             return Ok(lines_response(newest.revision, newest.batch.clone()));
         }
@@ -210,7 +211,7 @@ fn read_batch(
     }
 }
 
-/// Reads the newest record, a snapshot or a delta, without decoding it.
+/// Reads the snapshot or delta that was written last, up to the revision `at`, without decoding it.
 fn read_newest_record(
     store: &dyn Metastorage,
     at: Option<Revision>,

@@ -1,6 +1,8 @@
-//! Reads and writes the JSON that has an element for each lease, for the commands. They are
-//! compiled without optimisation, and so would be serde's generic code if they called it
-//! themselves.
+//! Parses and writes the large JSON documents of the API for the commands in the crate `cli`.
+//!
+//! That crate is compiled without optimisation, and generic code is compiled in the crate that
+//! calls it. These functions are not generic, so serde's work for each lease is compiled here
+//! instead.
 
 use std::io::{self, Write};
 

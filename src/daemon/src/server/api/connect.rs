@@ -1,4 +1,6 @@
-//! `GET /v1/exchange/connect`: connections of node processes.
+//! `GET /v1/exchange/connect`, with which a node process connects to a driver. The HTTP connection
+//! is upgraded to a stream of packets, and handed to the event loop. All offers and leases of that
+//! node then travel over it.
 
 use axum::Extension;
 use axum::extract::{Request, State};

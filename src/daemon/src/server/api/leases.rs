@@ -30,10 +30,11 @@ use crate::view::View;
 const DEFAULT_PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 10_000;
 
-/// Describes the text of a group.
+/// The regular expression for a group id in `/openapi.json`.
 const GROUP_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}/[0-9]{1,9}$";
 
-/// Longest wait for a primary. Shorter than the time-out of requests.
+/// The longest time for which `GET /v1/primary` waits for a leaseholder. It is shorter than the
+/// server's time-out for all requests.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The query of `GET /v1/leases`.
@@ -97,8 +98,8 @@ pub(crate) async fn list(
     app.respond_large(bytes, Box::new(respond)).await
 }
 
-/// Refuses a holder that is no node, unless it has leases: it may have been removed from the
-/// cluster.
+/// Returns `page`, or 404 if the query's `holder` is not the name of a node. A name that has leases
+/// in the page is accepted anyway, because its node may have been removed from the cluster since.
 fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases, ApiError> {
     if let (Some(holder), []) = (&query.holder, &page.leases[..]) {
         let nodes = view.status().nodes.into_iter().map(|node| node.name);
@@ -185,7 +186,8 @@ pub(crate) async fn get_lease(
     Ok(Json(details).into_response())
 }
 
-/// Time of the last write or heartbeat until a revision, by the clock of the active driver.
+/// The time of the last batch or heartbeat that was stored up to the revision `at`, by the clock of
+/// the active driver. A command that reads the store itself uses this as the present cluster time.
 pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<ClusterTime, ReadError> {
     let time = records::read_time(store, at)?;
     Ok(time.map_or(ClusterTime::ZERO, HybridTimestamp::time))
@@ -194,7 +196,7 @@ pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<Clust
 /// A query for the lease of one group.
 #[derive(Serialize)]
 pub struct LeaseQuery {
-    /// The group.
+    /// The group whose lease is requested. It goes into the path of the URL, not into its query.
     #[serde(skip)]
     pub group: GroupId,
     /// The revision to read. `None` for the latest.
@@ -255,7 +257,8 @@ pub(crate) async fn get_primary(
     };
     let at_ms = at.millis();
     let detail = match primary {
-        // Only the store's history contains the previous leases.
+        // The request is for a time before the current lease began. The view does not have earlier
+        // leases, so point the client to the store's history.
         Primary::Held(lease) if at < now && lease.start.time() > at => format!(
             "the current lease of {group} began at {}, after {at_ms}: read the lease at an earlier \
              revision with /v1/leases/{group}?revision=R",
@@ -324,7 +327,7 @@ async fn wait_for_primary(view: &View, group: GroupId, at: HybridTimestamp) -> L
             return lease;
         }
         if safe_time.changed().await.is_err() {
-            // The cluster has stopped.
+            // The safe time will never change again, so wait for the caller's time-out.
             pending::<()>().await;
         }
     }

@@ -1,4 +1,6 @@
-//! Load routes: hot tables and keys, and the key statistics of the nodes.
+//! The routes that show the load of the cluster: its busiest ("hot") tables and keys, and the key
+//! statistics of each node. They add up the reports in the view, each of which covers the client
+//! requests of one node in a *window* of 10 s.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,22 +38,25 @@ use crate::view::View;
 
 const DEFAULT_TABLES: usize = 10;
 
-/// Limits the key statistics that a request merges.
+/// Maximum number of tables in a response. It limits the work, because the key statistics of all
+/// nodes are merged for each table.
 const MAX_TABLES: usize = 100;
 
 /// Default number of parts of a proposed split.
 const DEFAULT_PARTS: usize = 16;
 
-/// The statistics are too coarse for more parts.
+/// Maximum number of parts of a proposed split of a table. The key statistics are too coarse for
+/// more.
 const MAX_PARTS: usize = 100;
 
-/// Partitions in the response for each table.
+/// Number of the busiest partitions that a response lists for each table.
 const MAX_PARTITIONS: usize = 5;
 
-/// Describes a list of tables in a query.
+/// The regular expression for a comma-separated list of tables in `/openapi.json`.
 const TABLES_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}(,(table|zone)/-?[0-9]{1,9})*$";
 
-/// A report is outdated when another node has reported a window this much later.
+/// A node's report is outdated when another node has reported a window that is this many windows
+/// later.
 const MAX_WINDOW_AGE: u64 = 3;
 
 #[derive(Deserialize, JsonSchema)]
@@ -154,8 +159,8 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
     nodes.collect()
 }
 
-/// The cost of each node that can take leases, if these shared the whole load evenly. While no node
-/// can take leases, all that have reported count.
+/// The cost that each node would have if the nodes that can take leases shared the whole load
+/// evenly. If no node can take leases, the load is divided among all nodes that have reported.
 fn average_cost(loads: &NodeLoads, status: &Status) -> f64 {
     let (mut total, mut reporting, mut takers) = (0_u64, 0_u32, 0_u32);
     for (name, load) in recent_loads(loads, status) {
@@ -206,7 +211,7 @@ struct RecentCosts {
     /// Average cost of a node.
     average: f64,
     batch: LeaseBatch,
-    /// The key is known of one in this many requests.
+    /// The nodes have sampled the key of one in this many requests.
     sample_every: u64,
 }
 
@@ -259,7 +264,7 @@ impl RecentCosts {
         })
     }
 
-    /// The groups of each table that had requests.
+    /// For each table that had requests, its groups with their costs.
     fn tables(&self) -> impl Iterator<Item = &[(GroupId, u64)]> {
         self.groups.chunk_by(|(a, _), (b, _)| a.same_object(*b))
     }
@@ -310,7 +315,6 @@ fn sum(groups: &[(GroupId, u64)]) -> u64 {
     costs.fold(0, u64::saturating_add)
 }
 
-/// 0 if the total is 0.
 fn share_of(cost: u64, total: u64) -> f64 {
     cost as f64 / total.max(1) as f64
 }

@@ -185,7 +185,7 @@ pub struct LeaseDetails {
 }
 
 impl LeaseDetails {
-    /// Details of a lease at a time.
+    /// Describes a lease from the batch of `revision`, with the state that it has at `time`.
     pub fn new(revision: u64, time: ClusterTime, lease: Lease) -> Self {
         let state = LeaseState::at(&lease, time);
         Self {
@@ -335,14 +335,13 @@ pub(crate) struct CreatedTables {
 /// Data of the event `lagged`: the client has read too slowly and missed events.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Lagged {
-    /// `lagged`
+    /// The name of the event, which is always `lagged`.
     pub event: String,
     /// Number of missed events.
     pub lost: u64,
 }
 
 impl Lagged {
-    /// Data for a number of missed events.
     pub(crate) fn new(lost: u64) -> Self {
         let event = "lagged".to_owned();
         Self { event, lost }
@@ -392,7 +391,7 @@ pub struct ExchangeStatus {
 }
 
 impl ExchangeStatus {
-    /// The traffic until a time.
+    /// Sums up the traffic in `exchange`. `time` is the cluster time that the response shows.
     pub(crate) fn new(time: ClusterTime, exchange: &Exchange) -> Self {
         let counts: Vec<_> = exchange.counts.iter().map(CountEntry::from).collect();
         let sum = |direction: Direction| {

@@ -1,4 +1,5 @@
-//! Routes that change the cluster: faults, tables, leases and store settings.
+//! The routes that change the cluster: faults, tables, nodes, leases and store settings. Each
+//! handler sends an admin request to the event loop, and responds with its answer.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -54,7 +55,8 @@ pub(crate) async fn run_operation(
     }
     let operation =
         (app.parse_operation)(body).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    // A driver refuses all faults, and gives its own reason.
+    // `allow_nodes` means that this is a real driver. It refuses all faults with a message of its
+    // own, so the advice to use `--allow-faults` would be wrong there.
     if operation.is_fault && !app.access.allow_faults && !app.access.allow_nodes {
         let detail = format!(
             "`{}` is a fault, and other machines can reach this server: start `leasehold run` with --allow-faults to inject it",
@@ -170,7 +172,8 @@ pub(crate) async fn update_store_settings(
     accept(&app, change(RecordChange::Configure(values.collect()))).await
 }
 
-/// `POST /v1/init` in a cluster that runs.
+/// `POST /v1/init` when the cluster exists already: always responds with 409. `waiting.rs` has the
+/// handler that creates a cluster.
 pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
     let status = app.view.status();
     ApiError::conflict(match status.cluster {
@@ -178,7 +181,8 @@ pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
             "the driver runs cluster {} already; nothing was changed. To change its size, give --change-cluster and its --store, or stop the driver and give its --data",
             identity.id
         ),
-        // The status has the id only after the first step of the driver.
+        // The status has the cluster's id only after the driver's first step. Until then, a
+        // starting driver must not be mistaken for a simulated cluster.
         None if status.command == "driver" => {
             "the driver is starting on its cluster already; nothing was changed".to_owned()
         }

@@ -73,7 +73,8 @@ pub(crate) async fn list(
         let filter = query.filter(&**view.store())?;
         let open = view.open_outages();
         match outages::list(&**view.store(), &filter, &open) {
-            // The store may be the cause of the present outage.
+            // The store can't be read, which may be the very cause of the present outage. So still
+            // list the open outages that this process knows, together with the error.
             Err(ReadError::Store(error)) if !open.is_empty() => {
                 let selected = open.iter().filter(|record| filter.matches(record));
                 Ok(OutageList {

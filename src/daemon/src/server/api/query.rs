@@ -1,4 +1,6 @@
-//! [`StoreQuery`]: the requests that routes and commands answer with the same code.
+//! Requests that need only the store, such as the list of leases. A command sends a [`StoreQuery`]
+//! to the running process if there is one, and otherwise opens the store and answers the query
+//! itself. Both ways use the same code, so they give the same answer.
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::sizes::{self, BucketWidth, ReportError, SizeReport};
@@ -21,8 +23,9 @@ pub trait StoreQuery: Serialize {
     /// Reads the answer. May block.
     fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
 
-    /// Parses the body of the response. This default is compiled in the crate of the commands,
-    /// without optimisation, so a query with many rows has its own.
+    /// Parses the body of the response. This default is generic, so it is compiled in the crate
+    /// `cli`, without optimisation. A query with a large answer therefore overrides it with the
+    /// same code.
     fn parse_answer(body: &[u8]) -> serde_json::Result<Self::Answer> {
         serde_json::from_slice(body)
     }

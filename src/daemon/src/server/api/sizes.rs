@@ -88,7 +88,8 @@ impl From<ReportError> for ApiError {
 /// # Errors
 /// If the text is no duration, less than a second, or months or years.
 pub fn parse_width(text: &str) -> Result<Duration, SettingError> {
-    // The average lengths, with which durations are parsed.
+    // The parser of durations gives months and years these average lengths. A width that is a
+    // multiple of one of them was probably written in that unit.
     const MONTH: Duration = Duration::from_secs(2_630_016);
     const YEAR: Duration = Duration::from_secs(31_557_600);
     let width = parse_millis(text)?;

@@ -23,7 +23,7 @@ use crate::server::extract::{ApiError, Json, NoParameters, Query};
 use crate::server::probes::Probe;
 use crate::status::Status;
 
-/// Default number of renewals.
+/// Number of renewals that `GET /v1/renewals` returns without `last`.
 const DEFAULT_RENEWALS: usize = 100;
 
 /// `GET /v1/status`
@@ -46,7 +46,8 @@ pub(crate) async fn live(State(app): State<App>, probe: Probe) -> Response {
     probe.respond(&[("event_loop", app.view.stall())])
 }
 
-/// `GET /readyz`. It does not depend on nodes, which may reach a driver only when it is ready.
+/// `GET /readyz`. A driver is ready even without nodes, because a deployment may let nodes reach a
+/// driver only once it is ready.
 pub(crate) async fn ready(State(app): State<App>, probe: Probe) -> Response {
     probe.respond(&[
         ("event_loop", app.view.stall()),

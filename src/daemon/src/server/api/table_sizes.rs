@@ -160,9 +160,9 @@ impl StoreQuery for TableSizesQuery {
     }
 }
 
-/// The batch in the compact format. If it was stored so, these are the stored bytes: encoding it
-/// again could choose another variant of the format, or order the nodes differently than Ignite
-/// did.
+/// Returns the batch in the compact format. If the batch was stored whole in that format, these are
+/// the stored bytes, because encoding it again could choose another variant of the format, or order
+/// the nodes differently than Ignite did.
 fn read_as_compact(
     store: &dyn Metastorage,
     at: Option<Revision>,

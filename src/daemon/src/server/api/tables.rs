@@ -1,4 +1,5 @@
-//! `GET /v1/tables`: the leaseholder of each partition, as one number, for maps.
+//! `GET /v1/tables`: the leaseholder of each partition, as an index into the list of nodes. That is
+//! compact enough for the dashboard to draw a map of all partitions.
 
 use std::num::NonZeroUsize;
 

@@ -18,39 +18,45 @@ use crate::codec::reader;
 use crate::model::digest::mix;
 use crate::model::row::Row;
 
-/// The number of assignments up to which each can have its own bins even for scattered starts.
+/// With at most this many assignments (combinations of holder, candidate and flags), each can have
+/// bins of its own, even if the starts of the leases are scattered.
 pub(crate) const MAX_FEW_ASSIGNMENTS: usize = 24;
 
-// Estimated sizes in units of 1/256 bit. They are fitted to batches of simulated clusters, and to
-// 2,000 random batches.
-/// An entry in the table of assignments.
+/// The estimated size of one entry in the table of assignments, in units of 1/256 bit. Like the
+/// other costs in this file, it is fitted to batches of simulated clusters and to 2,000 random
+/// batches.
 const ASSIGNMENT_COST: u64 = 8 << 8;
-/// A further bin for a start that already has one, without the index of its assignment.
+/// The estimated size of an additional bin for a start that already has a bin with another
+/// assignment, in units of 1/256 bit. The index of the assignment is not included.
 const FURTHER_BIN_COST: u64 = 4 << 8;
-/// A bin above [`MAX_BINS`]. Its keys have to share another bin, and get raw bits.
+/// The estimated loss for each bin that would be needed beyond [`MAX_BINS`], in units of 1/256 bit.
+/// Its keys have to share another bin, and need raw bits to be told apart.
 const EXCESS_BIN_COST: u64 = 32 << 8;
 
 /// Where the holder and the candidate of a lease are stored. A batch contains the number of its
 /// layout.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// In its assignment, which shares a key with the start. This is smaller if the start predicts
-    /// the holder.
+    /// Holder and candidate are part of the lease's assignment, which is encoded in one key with
+    /// the start. This is smaller if the start predicts the holder.
     Joint = 0,
-    /// In two columns of their own, so that an assignment has only flags. This needs fewer bins.
+    /// Holders and candidates have a column each, so that an assignment consists only of flags.
+    /// This needs fewer bins.
     Separate = 1,
 }
 
 impl Layout {
-    /// The stored assignments of counted pairs. The result has overflowed if there are more than
-    /// [`MAX_BINS`].
+    /// Finds the distinct assignments that this layout would store for some counted pairs of
+    /// assignment and start. If there are more than [`MAX_BINS`], counting stops and the result
+    /// reports an overflow.
     fn assignments(self, pairs: &KeyCounts) -> KeyCounts {
         count_assignments(&pairs.distinct, MAX_BINS, move |((assignment, _), _)| {
             self.stored_assignment(*assignment)
         })
     }
 
-    /// The part of a row's assignment that the table of assignments has.
+    /// Reduces a row's assignment to what this layout stores in the table of assignments: all of it
+    /// in the joint layout, and only the flags in the separate one.
     pub(crate) fn stored_assignment(self, assignment: u64) -> u64 {
         let (_, _, flags) = Row::unpack_assignment(assignment);
         match self {
@@ -60,11 +66,12 @@ impl Layout {
     }
 }
 
-/// Chooses the layout, and writes the assignments. Returns the index of the assignment for each
-/// distinct pair.
+/// Chooses the layout, and writes the assignments. For each distinct pair in `pairs`, returns the
+/// index of its assignment in the written table.
 ///
-/// `pairs` are the counts of assignment and start for the layout `counted`. Those of the joint
-/// layout serve for both.
+/// `pairs` counts the pairs of assignment and start as the layout `counted` would store them.
+/// Counts for the joint layout can also be used for the separate one, so only then is there still a
+/// choice.
 pub(crate) fn write(
     rows: &[Row],
     nodes: usize,
@@ -141,8 +148,9 @@ fn symbol_cost(count: u32, total: u32) -> u64 {
     (log2(total) - log2(count)).into()
 }
 
-/// Counts the assignments of the first leases. The result has overflowed if they alone have more
-/// than [`max_cheap_assignments`].
+/// Counts the distinct assignments among the first leases only, as a quick test for the joint
+/// layout. The result reports an overflow if these leases already have more than
+/// [`max_cheap_assignments`].
 pub(crate) fn count_first(rows: &[Row]) -> KeyCounts {
     let max = max_cheap_assignments(rows.len());
     count_assignments(&rows[..rows.len().min(2 * max)], max, Row::assignment)
@@ -153,14 +161,15 @@ pub(crate) fn are_too_many(rows: &[Row], nodes: usize) -> bool {
     count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment).overflowed()
 }
 
-/// The number of assignments up to which their bins are a small part of the batch. With two starts
-/// for each of them, the distinct pairs are still well below [`max_distinct`].
+/// The largest number of distinct assignments for which the bins of the joint layout are only a
+/// small part of the batch. Even if each assignment occurs with two starts, the distinct pairs stay
+/// well below [`max_distinct`].
 fn max_cheap_assignments(leases: usize) -> usize {
     (leases / 128).clamp(128, max_distinct(leases) / 4)
 }
 
-/// The number of assignments up to which they may be smaller than separate columns for holders and
-/// candidates.
+/// The largest number of distinct assignments for which the joint layout may still be smaller than
+/// separate columns for holders and candidates.
 fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
     let start_and_state = |row: &Row| {
         let (_, candidate, flags) = row.raw_fields();
@@ -208,7 +217,8 @@ fn write_table(assignments: &KeyCounts, nodes: usize, layout: Layout, out: &mut 
         .iter()
         .map(|((assignment, _), _)| Row::unpack_assignment(*assignment));
     reader::put(out, assignments.len() as i64);
-    // Most holders are the node after the previous holder. Their step is 0.
+    // A holder is stored as its distance from the node that follows the previous holder in the
+    // dictionary. That distance is mostly 0.
     let mut expected = 0;
     let holders = assignments.clone().map(|(holder, ..)| {
         let holder = u64::from(holder);

@@ -1,14 +1,17 @@
 //! Bins: how a column maps its keys to the symbols of the entropy coder.
 //!
-//! A bin is a range of keys with one symbol. A key is stored as the symbol of its bin, plus its
-//! offset in the bin as raw bits. Costs are estimated in units of 1/256 bit, in integer arithmetic:
-//! the encoded bytes are the same on every machine.
+//! A *key* is one 64-bit value of a column. Its high 16 bits are its *class*, such as the index of
+//! a lease's assignment, and the others are its *number*, such as the lease's start.
+//!
+//! A *bin* is a range of keys with one symbol. A key is stored as the symbol of its bin, plus its
+//! offset in the bin as uncompressed *raw bits*. Costs are estimated in units of 1/256 bit, in
+//! integer arithmetic, so that the encoded bytes are the same on every machine.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, check_max, index_width};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
-/// Maximum scale. The sum of all frequencies is 2^scale.
+/// The largest `scale` of a column. The frequencies of a column's bins add up to 2^scale.
 pub(crate) const MAX_SCALE: u32 = 13;
 
 /// Number of low bits of a key that contain its number. The bits above are its class.
@@ -17,13 +20,15 @@ pub(crate) const NUMBER_BITS: u32 = 48;
 /// Maximum number of bins of a column, and of assignments of a batch.
 pub(crate) const MAX_BINS: usize = 4095;
 
-/// Estimated size of a bin in the table.
+/// The estimated size of one entry in a column's table of bins, in units of 1/256 bit.
 pub(crate) const BIN_COST: u64 = 23 << 8;
 
-/// Number of distinct keys up to which [`BIN_COST`] is precise enough.
+/// For a column with at most this many distinct keys, the fixed [`BIN_COST`] is precise enough.
+/// With more keys, [`exact_bin_cost`] looks at their distances.
 const MAX_FEW_KEYS: usize = 512;
 
-/// Cost of a raw bit: its size, plus 10 % for the time to read it.
+/// The cost of one uncompressed (raw) bit in units of 1/256 bit: its size, plus a penalty of 10 %
+/// for the time to read it.
 const RAW_BIT_COST: u64 = 256 + 26;
 
 /// Size of the coder states of a block. They are stored only if there is more than one bin.
@@ -41,13 +46,13 @@ pub(crate) const fn key(class: usize, number: u64) -> u64 {
     (class as u64) << NUMBER_BITS | number
 }
 
-/// The class of a key.
+/// The high 16 bits of a key. Keys of different classes never share a bin.
 #[inline]
 pub(crate) const fn class(key: u64) -> usize {
     (key >> NUMBER_BITS) as usize
 }
 
-/// The number of a key.
+/// The low [`NUMBER_BITS`] bits of a key, which is the key without its class.
 #[inline]
 pub(crate) const fn number(key: u64) -> u64 {
     key & ((1 << NUMBER_BITS) - 1)
@@ -89,7 +94,8 @@ pub(crate) struct DistinctKey {
     pub(crate) key: u64,
     /// Number of occurrences.
     pub(crate) count: u32,
-    /// The position of its counter. The choice of bins ignores it.
+    /// Where the caller has counted this key, so that it can map the key to its bin afterwards.
+    /// The choice of bins ignores it.
     pub(crate) index: u32,
 }
 
@@ -118,7 +124,7 @@ impl Bin {
         self.first & ((1 << NUMBER_BITS) - 1)
     }
 
-    /// The number that follows the number of the bin's largest key.
+    /// The exclusive end of the bin's range, without the class bits.
     const fn end(&self) -> u64 {
         self.number() + (1 << self.width)
     }
@@ -277,10 +283,11 @@ impl Bins {
     }
 }
 
-/// Estimates the size of a bin in the table. The table has the distance to the previous bin, so
-/// with hundreds of scattered keys a bin for each costs more than [`BIN_COST`].
+/// Estimates the size of one entry in the table of bins, if each key gets a bin of its own. An
+/// entry stores the distance to the previous bin, so with hundreds of scattered keys it is larger
+/// than [`BIN_COST`].
 fn exact_bin_cost(keys: &[DistinctKey]) -> u64 {
-    /// The size of a bin without the bits of that distance.
+    /// The size of an entry in bits, without its distance to the previous bin.
     const FIXED_BITS: u32 = 14;
     if keys.len() <= MAX_FEW_KEYS {
         return BIN_COST;
@@ -513,7 +520,8 @@ mod tests {
         // Two bins with the scale 1.
         bits.write_number(1);
         bits.write_bits(1, 4);
-        // Class 0, the number after that of the default bin, no raw bits, frequency 1.
+        // The first bin: class 0, directly after the default bin that the reader starts from, with
+        // no raw bits and frequency 1.
         bits.write_number(0);
         bits.write_bits(0b11, 2);
         bits.write_number(0);

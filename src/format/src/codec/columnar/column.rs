@@ -117,8 +117,8 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     if are_counters_few {
         return write_binned(&bins, &symbols, &indexes, keys, out);
     }
-    // The tables of the entropy coder would be too large for the cache with an entry for each
-    // counter.
+    // With an entry for each counter, the tables of the entropy coder would not fit into the CPU
+    // cache. So the counter indexes are replaced by their symbols first.
     for index in &mut indexes {
         *index = symbols[usize::from(*index)];
     }
@@ -126,8 +126,9 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     write_binned(&bins, &all_symbols, &indexes, keys, out);
 }
 
-/// The indexes that occur, ascending, with their counts. All are below `limit`. For each index
-/// `LANES` counters take turns, so that an increment need not wait for the previous one.
+/// Counts how often each value occurs in `indexes`, and returns those that occur with their counts,
+/// ascending. All values must be below `limit`. Each value has `LANES` counters that are used in
+/// turn, so that the CPU need not wait for one increment before the next.
 fn count_indexes<const LANES: usize>(indexes: &[u16], limit: usize) -> Vec<(u32, u32)> {
     let mut counts = vec![[0; LANES]; limit];
     let (groups, rest) = indexes.as_chunks::<LANES>();
@@ -162,7 +163,8 @@ pub(crate) fn write_counted<'a>(
     if !counts.rounding.is_exact() {
         return write_binned(&bins, &symbols, &counts.indexes, numbers(), out);
     }
-    // The distinct keys have all their bits, so the other keys need not be read again.
+    // No low bits were dropped for counting, so the raw bits can be taken from the distinct keys
+    // without reading the whole column again.
     let offsets = distinct.zip(&symbols).map(|(key, symbol)| {
         let bin = bins.all[usize::from(*symbol)];
         (key - bin.first, bin.width)
@@ -217,7 +219,7 @@ fn choose_bins(
     (bins, symbols)
 }
 
-/// Like [`write_blocks`], with the raw bits of `numbers`.
+/// Calls [`write_blocks`], and takes each key's raw bits (its offset in its bin) from `numbers`.
 fn write_binned(
     bins: &Bins,
     symbols: &[u16],

@@ -1,4 +1,7 @@
-//! Counting the distinct keys of a column, from which the encoder chooses bins.
+//! Counts the distinct keys of a column, from which the encoder then chooses bins.
+//!
+//! Counting is slow if most keys are distinct. So it stops at a limit, which is called an
+//! *overflow*, and can begin again with the low bits of the keys dropped.
 
 use std::hash::BuildHasher;
 use std::hint::select_unpredictable;
@@ -64,10 +67,12 @@ impl KeyCounts {
         }
     }
 
-    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than
-    /// [`max_distinct`] of them are distinct, `round` is asked how to drop some number of low bits,
-    /// and `add` is called again. The result has overflowed if no bits were dropped that bring the
-    /// keys below the limit.
+    /// Counts a column of `keys` keys. The callback `add` must supply them by calling
+    /// [`extend`](Self::extend).
+    ///
+    /// If far more than [`max_distinct`] keys are distinct, `round` is asked whether a number of
+    /// low bits may be dropped, and `add` is called again to count the rounded keys. If that does
+    /// not bring them below the limit, the result has [overflowed](Self::overflowed).
     pub(crate) fn of(
         keys: usize,
         add: impl Fn(&mut Self),
@@ -124,7 +129,8 @@ impl KeyCounts {
         self.to_skip -= skipped.len();
         let kept_bits = u64::MAX << self.rounding.bits;
         let exact_below = self.rounding.exact_below;
-        // Most columns are spared the comparison.
+        // Most columns round all their keys. They get a loop of their own, which need not compare
+        // each key with `exact_below`.
         if exact_below == 0 {
             self.extend_rounded(items, move |item| (pair(item).0, pair(item).1 & kept_bits));
         } else {
@@ -228,7 +234,7 @@ fn count_known<T>(
     distinct: &mut [(Pair, u32)],
     indexes: &mut [u32],
 ) -> (usize, usize) {
-    // This spares the loop its bounds checks.
+    // With this assertion, the compiler can omit the bounds checks in the loop.
     assert!(!slots.is_empty());
     let mask = slots.len() - 1;
     for (done, (item, index)) in items.iter().zip(indexes).enumerate() {

@@ -1,4 +1,8 @@
-//! Encoding a batch as `columnar`.
+//! Encodes a batch as `columnar`.
+//!
+//! The leases are first divided into *runs* of consecutive partitions of one table or zone. Each
+//! run has a *base*, a time to which the starts of its leases are relative. Either each run uses
+//! its own earliest start, or all runs share the earliest start of the batch.
 
 use std::cell::LazyCell;
 
@@ -43,14 +47,16 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     header::write(out, start).ok_or_else(|| too_large("a batch", size, u32::MAX as usize))
 }
 
-/// The runs of a batch.
+/// The runs of a batch, and what else the first pass over its rows finds. A run is the leases of
+/// consecutive partitions of one table or zone.
 #[derive(Default)]
 struct Runs {
     /// The first group of each run.
     groups: Vec<u64>,
     /// The number of leases of each run, minus 1.
     run_lengths: Vec<u64>,
-    /// The earliest start of each run, until the bases are chosen.
+    /// For each run, the time to which its starts are stored relative. At first this is the run's
+    /// earliest start, but `write_starts` may replace all of them by one shared time.
     bases: Vec<u64>,
     /// The positions of the leases with an own expiration.
     own_expirations: Vec<u32>,
@@ -108,9 +114,12 @@ impl Runs {
         }
     }
 
-    /// Writes the bases of the runs, then the leases. All runs share one base if all starts are
-    /// near it. If that rule may have chosen the larger layout and the leases fill a block, an
-    /// estimate of both sizes decides.
+    /// Chooses and writes the base of each run, which is the time that its starts are relative to,
+    /// and then writes the leases.
+    ///
+    /// As a rule, all runs share one base if all starts are close together, and otherwise each has
+    /// its own. For a batch of at least one block where that rule is doubtful, an estimate of both
+    /// sizes decides.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
@@ -123,10 +132,12 @@ impl Runs {
             && if is_shared {
                 self.runs_start_apart(rows, earliest)
             } else if are_runs_short {
-                // Own bases cost much in short runs.
+                // With few leases in each run, storing a base for each run may cost more than it
+                // saves.
                 true
             } else {
-                // In a young batch, own bases can turn equal starts into different offsets.
+                // If all leases are recent, many may have the same start. A base for each run would
+                // turn those equal starts into different offsets, which compress worse.
                 all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
             };
         if is_doubtful {
@@ -142,7 +153,8 @@ impl Runs {
     /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with
     /// their own bases.
     fn is_shared_base_smaller(&self, rows: &[Row], nodes: usize, earliest: u64) -> bool {
-        // If the holder predicts the start, the estimate must see both.
+        // If the start depends on the holder, the real column encodes both together. The sampled
+        // keys must then include the holder too.
         let has_holders = depends_on_holder(rows, nodes, Row::physical_start);
         let key_of = |row: &Row, base| {
             let class = if has_holders {
@@ -184,8 +196,8 @@ impl Runs {
         column::write(&keys, out);
     }
 
-    /// The keys for the bases: either the bases, or the differences between neighbours together
-    /// with the first base.
+    /// The values for the column of bases. They are either the bases themselves, or the differences
+    /// between neighbouring bases. In the second case, the first base is returned as well.
     fn base_keys(&self, earliest: u64) -> (Option<u64>, Vec<u64>) {
         let steps: Vec<u64> = adjacent_pairs(&self.bases)
             .map(|(previous, base)| zigzag(base as i64 - previous as i64))

@@ -38,7 +38,8 @@ pub(crate) fn sample<K: Copy + Into<u64>>(keys: &[K]) -> Vec<u64> {
 /// density around it says, which follows from the distance to its nearest neighbour (Kozachenko and
 /// Leonenko, 1987).
 pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
-    /// The constant term of that estimate: 1 + γ / ln 2 bits, γ being Euler's constant.
+    /// The constant term of the nearest-neighbour estimate, in units of 1/256 bit. It is 1 + γ / ln
+    /// 2 bits, where γ is Euler's constant.
     const NEIGHBOUR_BIAS: u64 = 469;
     if sample.is_empty() {
         return 0;
@@ -67,8 +68,8 @@ pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
     keys_cost * len as u64 / sample.len() as u64 + bins_cost
 }
 
-/// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be
-/// compressed.
+/// Returns the rounding that drops the lowest `bits` bits of all keys for counting. `None` if a
+/// sample shows that these bits are not random, and are worth compressing.
 pub(crate) fn round_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Rounding> {
     let rounding = Rounding {
         bits,
@@ -77,8 +78,9 @@ pub(crate) fn round_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Ro
     are_low_bits_random(sample(keys), bits).then_some(rounding)
 }
 
-/// Like [`round_all`], or else for large numbers only. That suits the starts of a table in which
-/// some leases have moved: most are 0, relative to the base, and the others are scattered.
+/// Tries [`round_all`], and if that fails, tries to drop the low bits of large numbers only. The
+/// second way suits the starts of a table in which some leases have moved: most starts are 0
+/// relative to the base, and the others are scattered.
 pub(crate) fn round_all_or_large(keys: &[u64], bits: u32) -> Option<Rounding> {
     if let Some(rounding) = round_all(keys, bits) {
         return Some(rounding);
@@ -114,8 +116,9 @@ fn are_low_bits_random(mut sample: Vec<u64>, bits: u32) -> bool {
     is_near_expected(count_equal_pairs(&sample, 0), count_pairs(&sample) >> bits)
 }
 
-/// With a quarter more equal pairs than expected, up to a third of a bit per key is lost. The last
-/// term allows for chance.
+/// Whether a sample has few enough pairs of equal values to count as random, given the number that
+/// random values would have. It allows a quarter more, which wastes at most a third of a bit for
+/// each key, and a few more for chance.
 fn is_near_expected(equal_pairs: u64, expected: u64) -> bool {
     equal_pairs <= expected + expected / 4 + (2 + 3 * expected.isqrt()).min(8)
 }
@@ -156,6 +159,6 @@ pub(crate) fn depends_on_holder(rows: &[Row], nodes: usize, field: impl Fn(&Row)
             squares += saved_bits * saved_bits;
         }
     }
-    // Three standard deviations.
+    // The difference is significant if it exceeds three standard deviations.
     sum > 0 && sum * sum > 9 * squares
 }

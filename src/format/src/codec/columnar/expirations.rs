@@ -1,5 +1,6 @@
-//! The own expirations of a `columnar` batch: which leases have one, and their physical and logical
-//! parts.
+//! Writes and reads the own expirations of a `columnar` batch, which are those that differ from the
+//! batch's common expiration. The batch stores which leases have one, and then their physical and
+//! logical parts.
 
 use crate::codec::columnar::column::{self, Column};
 use crate::codec::columnar::logicals::{self, LogicalParts, Timestamped};
@@ -29,7 +30,8 @@ pub(crate) fn write(rows: &[Row], positions: &[u32], common: HybridTimestamp, ou
     }
 }
 
-/// The parts of an expiration, which may be out of range.
+/// The physical and logical part of an expiration while it is written or read. They are not yet
+/// checked to form a valid timestamp.
 #[derive(Clone, Copy, Default)]
 struct Expiration {
     physical: u64,

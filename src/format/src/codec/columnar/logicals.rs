@@ -21,11 +21,12 @@ const HISTORY_SLOTS: usize = 1024;
 /// Number of items whose residuals are compared to choose a predictor.
 const SAMPLE_SIZE: usize = 256;
 
-/// Number of sequences of items from which a predictor is chosen.
+/// The number of places in the list (windows of consecutive items) that are sampled to choose a
+/// predictor.
 const WINDOWS: usize = 4;
 
-/// Number of items of such a sequence. Only the last ones are in the sample, the others fill the
-/// history.
+/// The number of consecutive items in each sampled window. Only the last ones count for the choice
+/// of a predictor. The earlier ones fill the [`History`] that it predicts from.
 const WINDOW_SIZE: usize = 256;
 
 /// An item with a timestamp.
@@ -56,7 +57,8 @@ impl Timestamped for Row {
     }
 }
 
-/// Which items share a counter. The numbers are stored; 0 stands for no predictor.
+/// Which timestamps are assumed to take their logical parts from the same counter, so that one
+/// predicts the next. A batch stores the number of the variant, or 0 if it uses no predictor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Context {
     All = 1,
@@ -131,8 +133,8 @@ impl Predictor {
         let mut best_cost = estimate_cost(unpredicted.collect(), items.len());
         let mut best = None;
         for context in Context::ALL {
-            // Estimates vary by chance. So a predictor must save an eighth, and an eighth of a bit
-            // for each item.
+            // The costs are estimated from a sample, so a small gain can be chance. A predictor
+            // must save an eighth of the best cost so far, plus an eighth of a bit for each item.
             let Some(max_cost) = (best_cost - best_cost / 8).checked_sub(32 * items.len() as u64)
             else {
                 break;
@@ -171,7 +173,8 @@ impl Predictor {
         select_unpredictable(earlier.is_some(), next, 0)
     }
 
-    /// The residual of each item.
+    /// For each item, the difference between its logical part and the predicted one, in zigzag
+    /// code.
     fn residuals<T: Timestamped>(self, items: &[T]) -> Vec<u16> {
         // A loop of its own for each context is twice as fast.
         match self.context {
@@ -247,7 +250,8 @@ pub(crate) fn write(items: &[impl Timestamped], out: &mut Vec<u8>) {
         .map(|residual| u32::from(*residual != 0))
         .sum();
     if 3 * nonzero as usize > residuals.len() {
-        // One column of all residuals is faster than two columns for many of them, and not larger.
+        // More than a third of the residuals are not 0. Storing all of them is then faster than
+        // storing those with their positions, and takes no more bytes.
         positions::write_first(residuals.len(), out);
         column::write_small(&residuals, out);
     } else {
@@ -270,7 +274,8 @@ pub(crate) fn write_zeros(out: &mut Vec<u8>) {
 /// The encoded logical parts of a list of items.
 #[derive(Clone, Debug)]
 pub(crate) struct LogicalParts<'a> {
-    /// Without a predictor, the residuals are the logical parts.
+    /// How each logical part is predicted from earlier ones. With `None`, the stored values
+    /// (residuals) are the logical parts themselves.
     predictor: Option<Predictor>,
     /// The items whose residual is stored. Any other residual is 0.
     positions: Positions<'a>,

@@ -7,7 +7,7 @@
 //!
 //! `encode` and `view` write and read batches. They consist of columns (`column`), which store each
 //! key as the symbol of a bin (`bins`) and raw bits. An entropy coder (`rans`) compresses the
-//! symbols. docs/FORMATS.md describes the bytes. Terms:
+//! symbols. Terms:
 //!
 //! * **run**: leases of consecutive partitions of one table or zone;
 //! * **base**: the time to which the starts of a run are relative;

@@ -17,7 +17,8 @@ pub(crate) fn select<T>(
     positions: &mut Vec<u32>,
 ) {
     for chunk in items.chunks(u64::BITS as usize) {
-        // A set of bits needs no branch for each item, which would often be mispredicted.
+        // The matches are first collected in a bit mask, which avoids a branch for each item that
+        // the CPU would often mispredict.
         let mut bits = chunk
             .iter()
             .rfold(0, |bits, item| bits << 1 | u64::from(selected(item)));
@@ -90,7 +91,8 @@ impl<'a> Positions<'a> {
         &self,
         items: Range<usize>,
     ) -> Result<(usize, impl ExactSizeIterator<Item = usize>), DecodeError> {
-        // Entry i + 1 is the item after position i.
+        // The column has the number of skipped items before each position. In the running sum,
+        // entry i + 1 is therefore the i-th position plus 1.
         let ends = Series::prefix_sums(0, &self.gaps, 0..self.len() + 1, |gap| gap + 1)?;
         if !ends.is_ascending() || ends.get(self.len()) > self.item_count as u64 {
             let what = format!("a position after the last of {} items", self.item_count);

@@ -77,7 +77,8 @@ impl Encoder {
     /// `symbols` maps each value to its symbol, the index of a bin.
     pub(crate) fn new(bins: &Bins, symbols: &[u16]) -> Self {
         let mut start = 0;
-        // A span takes a slow division, and most of many bins have the same few frequencies.
+        // Creating a span takes a slow division. If there are many bins, most of them have one of a
+        // few small frequencies, so the spans for those are cached.
         let mut by_frequency = [None; 32];
         let spans = bins.all.iter().map(|bin| {
             let frequency = u32::from(bin.frequency).max(1);

@@ -1,4 +1,6 @@
-//! [`Series`]: the decoded keys of a column, or their sums.
+//! [`Series`] holds the decoded keys of a column, or their running sums. The reader uses it for
+//! values such as the first group of each run. These are often evenly spaced, and then need no
+//! memory.
 
 use std::ops::Range;
 

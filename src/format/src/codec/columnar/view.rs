@@ -86,7 +86,7 @@ pub struct LeaseBatchView<'a> {
     first_base: Option<u64>,
     /// The start times to which the starts of each run are relative.
     bases: Column<'a>,
-    /// Holders and candidates. Empty if the assignments contain them.
+    /// The column of holders, which like `candidates` is empty if the assignments contain both.
     holders: Column<'a>,
     candidates: Column<'a>,
     /// Assignment and start of each lease.
@@ -104,7 +104,7 @@ struct LeaseBin {
     assignment: u64,
     /// The smallest start.
     start: u64,
-    /// [`base_mask`] of `start`.
+    /// All ones if `start` is relative to the base of the lease's run, and 0 if it is absolute.
     base_mask: u64,
 }
 
@@ -323,8 +323,8 @@ impl<'a> LeaseBatchView<'a> {
         Ok(rows.split_off(wanted.start - first))
     }
 
-    /// Like [`read`](Self::read), for rows whose logical parts are not predicted from rows before
-    /// the range.
+    /// Does the work of [`read`](Self::read). `wanted` must begin at a row where the prediction of
+    /// logical parts restarts, so that no earlier row is needed.
     fn read_from_restart(
         &self,
         runs: Range<usize>,

@@ -18,7 +18,8 @@ pub(crate) const MAX_CHANGES: usize = 1 << 24;
 /// A lease that a frame replaces or adds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeltaLease {
-    /// Holder and start. `None` if the replaced lease has the same.
+    /// The holder and the start. `None` if both are unchanged from the lease that this one
+    /// replaces.
     pub grant: Option<Grant>,
     /// The expiration.
     pub expiration: OwnExpiration,
@@ -200,7 +201,8 @@ fn read_duration(bits: &mut BitReader<'_>) -> Result<i64, DecodeError> {
 /// Number of bits of the Rice parameter.
 const PARAMETER_WIDTH: u32 = 5;
 
-/// The code for the gaps between positions: a Rice code.
+/// The Rice code for the distances between ascending row positions. These distances are called gaps
+/// here, and are unrelated to partitions without a lease.
 ///
 /// The gaps between positions chosen at random have a geometric distribution, for which a Rice code
 /// with the right parameter is close to the entropy. Columns of [`integers`] would take up to 2

@@ -135,7 +135,7 @@ fn read_count(
     bits.check_count(offset, field, count, entry_bits)
 }
 
-/// An entry that occurs twice.
+/// Returns an entry that occurs more than once, if there is one.
 pub(crate) fn find_duplicate<T: Ord>(mut entries: impl Iterator<Item = T>) -> Option<T> {
     let mut known = BTreeSet::new();
     entries.find_map(|entry| known.replace(entry))

@@ -1,4 +1,5 @@
-//! [`DeltaFrame`]: the contents of a delta frame, independent of the state that it applies to.
+//! A *frame* is the encoded form of one delta, as the store holds it. This file writes and reads
+//! its bytes, as a [`DeltaFrame`]. That needs no knowledge of the leases that the delta applies to.
 
 use thiserror::Error;
 
@@ -296,7 +297,8 @@ fn read_prefix(bytes: &[u8]) -> Result<Reader<'_>, DeltaError> {
     if stored != computed {
         return Err(DeltaError::Checksum { stored, computed });
     }
-    // All versions have this checksum, so a damaged version is not taken for another release.
+    // The version is checked after the checksum, which all versions have in the same place. So a
+    // damaged version byte is reported as damage, not as a frame of another release.
     if version != VERSION {
         return Err(DeltaError::UnknownVersion(version));
     }

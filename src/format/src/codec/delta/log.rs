@@ -1,4 +1,6 @@
-//! [`DeltaLog`]: the leases after a snapshot and the deltas that follow it.
+//! [`DeltaLog`] is the state of the leases after a snapshot and the deltas that follow it. The
+//! driver uses it to create the next delta, and each reader of the store uses it to apply that
+//! delta.
 
 use std::sync::{Arc, OnceLock};
 
@@ -75,7 +77,8 @@ pub struct DeltaLog {
     /// Computed on first use: a delta log without deltas does not need it.
     digest: OnceLock<Digest>,
     dictionary: Arc<LogDictionary>,
-    /// The common expiration before the last delta, if that has changed nothing else.
+    /// If the last delta has only moved the common expiration, this is the common expiration
+    /// before it. It allows that delta to be undone and replaced.
     renewed_from: Option<HybridTimestamp>,
 }
 
@@ -127,9 +130,11 @@ impl DeltaLog {
         (self, changes)
     }
 
-    /// For the writer of a snapshot: continues with the rows of `written`, which differs from the
-    /// snapshot only in its dictionary. Then the next batches still share rows with those before.
-    /// `old` is the log that the snapshot replaces.
+    /// Lets a writer that has just stored a snapshot keep using the batch that it has in memory, so
+    /// that later batches still share rows with earlier ones.
+    ///
+    /// `self` is the log that starts at the new snapshot, and `old` is the log that it replaces.
+    /// `written` is the writer's batch, which may differ from the snapshot only in its dictionary.
     #[must_use]
     #[doc(hidden)]
     pub fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
@@ -139,7 +144,8 @@ impl DeltaLog {
                 batch.dictionary().names().len(),
             )
         };
-        // A larger dictionary in `written` has unused entries, which must not be kept for ever.
+        // If the dictionary of `written` is larger, it has unused entries. The snapshot's batch is
+        // kept in that case, because otherwise those entries would never be dropped.
         if size(&written) == size(&self.batch) {
             self.digest = old
                 .digest()
@@ -184,7 +190,8 @@ impl DeltaLog {
             .get_or_init(|| Digest::from_hashes(&self.dictionary.hashes, &self.batch))
     }
 
-    /// The log without its last delta, if that only renews. Takes O(1) time.
+    /// The log as it was before its last delta, if that delta has only moved the common expiration.
+    /// Otherwise `None`. Takes O(1) time.
     pub fn before_renewal(&self) -> Option<Self> {
         let common = self.renewed_from?;
         let digest = self
@@ -200,7 +207,7 @@ impl DeltaLog {
         Some(before)
     }
 
-    /// Whether the last delta only renews.
+    /// Whether the last delta has changed nothing but the common expiration.
     pub fn ends_with_renewal(&self) -> bool {
         self.renewed_from.is_some()
     }

@@ -121,8 +121,8 @@ impl RowChanges {
         replaced.chain(&self.added)
     }
 
-    /// The replaced and the added leases as a frame with the new common expiration `common`
-    /// contains them.
+    /// Converts the replaced and the added rows to the form in which a frame stores them. Their
+    /// times become relative to `common`, the common expiration after the delta.
     pub(crate) fn to_delta_leases(
         &self,
         common: HybridTimestamp,

@@ -96,7 +96,8 @@ fn random_logical_parts_take_little_more_than_their_entropy() {
     }
 }
 
-/// A view must begin at the start of a block to repeat the predictions.
+/// Logical parts are predicted from earlier leases of the same block. So to read one lease, a view
+/// must decode its block from the start.
 #[test]
 fn view_reads_predicted_parts_in_every_block() {
     for logicals in COUNTERS

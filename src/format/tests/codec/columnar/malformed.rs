@@ -153,8 +153,8 @@ fn redundant_bytes(bytes: &[u8]) -> (Vec<usize>, usize) {
     (redundant, rejected)
 }
 
-/// Another value of a byte is an error or another batch. Exceptions are bins that are wider than
-/// their keys need, other codes for the same bin, and unused assignments and bins.
+/// Changing any byte should give an error or a different batch. The few exceptions are bins that
+/// are wider than their keys need, other codes for the same bin, and unused assignments and bins.
 #[test]
 #[ignore = "slow"]
 fn encoding_has_few_redundant_bytes() {

@@ -18,9 +18,9 @@ const EVENTS: u64 = 200;
 enum Grants {
     /// Each at its own time.
     Independent,
-    /// With their table.
+    /// All leases of a table at the same time.
     ByTable,
-    /// With their table, but a quarter of them again later.
+    /// All leases of a table at the same time, but a quarter of them were granted again later.
     PartlyMoved,
     /// At one of [`EVENTS`] times.
     ByEvent,
@@ -28,7 +28,8 @@ enum Grants {
     ByHolder,
 }
 
-/// Returns a batch, and the bytes of its dictionary and its random choices.
+/// Generates a batch. Also returns about how many bytes it needs at least: the size of its
+/// dictionary, plus the entropy of its random holders and starts.
 fn generate(grants: Grants, holders: u64, age: u64, partitions: u64) -> (LeaseBatch, f64) {
     let mut random = SplitMix64::new(1);
     let node = |id| Incarnation {
@@ -99,8 +100,9 @@ fn size_is_near_the_entropy_for_all_holders_ages_and_table_sizes() {
     );
 }
 
-/// The writer changes its layout somewhere in this range. The size that is left without the
-/// dictionary and the random choice of holders must not show where.
+/// Somewhere in this range of holder counts, the writer switches to separate columns for the
+/// holders. The size must not jump there, once the dictionary and the entropy of the random holders
+/// are subtracted.
 #[test]
 fn size_has_no_jump_with_the_number_of_holders() {
     for (starts, age, moved) in [

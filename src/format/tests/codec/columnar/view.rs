@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;
 
-/// Looks up the leases of a batch, one of `step`.
+/// Checks that a view finds every `step`-th lease of a batch.
 fn check_present_groups(batch: &LeaseBatch, step: usize) {
     let bytes = codec::encode(Format::Columnar, batch).unwrap();
     let view = LeaseBatchView::open(&bytes).unwrap();

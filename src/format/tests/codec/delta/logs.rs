@@ -20,7 +20,7 @@ use crate::delta::support::{Changes, advance, grant, incarnation, table, ts};
 enum Change {
     Remove,
     Set {
-        /// Number and restarts.
+        /// The holder's node number, and how often that node has restarted.
         holder: (u64, u64),
         start: (u64, u16),
         expiration: Option<(u64, u16)>,
@@ -101,7 +101,8 @@ fn timestamp((physical, logical): (u64, u16)) -> HybridTimestamp {
     HybridTimestamp::new(physical, logical).unwrap()
 }
 
-/// The lease of a group, with the next common expiration if it follows that.
+/// The lease of a group as it would be if the batch's common expiration were `common`. A lease with
+/// an own expiration keeps it.
 fn lease_at(batch: &LeaseBatch, group: GroupId, common: HybridTimestamp) -> Option<Lease> {
     let row = batch.get(group)?;
     Some(Lease {

@@ -13,7 +13,7 @@ const NEVER: &str = "never";
 /// How the value of a setting is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// As its field is serialized.
+    /// The value is written exactly as its field is serialized.
     Plain,
     /// A number, also in quotes.
     Number,
@@ -32,7 +32,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// The fields for a written value.
+    /// Converts a value as people write it into the values of its serialized fields.
     pub(crate) fn parse(self, value: &Value) -> Result<Vec<Value>, SettingError> {
         let text = &to_text(value);
         let number = text.parse().map(Value::Number);
@@ -69,7 +69,7 @@ impl Form {
         })
     }
 
-    /// The written value for fields. `None` if they are not set.
+    /// Converts serialized fields into the value as people write it. `None` if they are not set.
     pub(crate) fn write(self, fields: &[&Value]) -> Option<Value> {
         let Some(&first) = fields.first().filter(|field| !field.is_null()) else {
             return (self == Self::MillisOrNever).then(|| NEVER.into());
@@ -95,7 +95,7 @@ impl Form {
     }
 }
 
-/// A value as on the command line.
+/// A JSON value as it is typed on the command line, so a string has no quotes.
 pub fn to_text(value: &Value) -> String {
     value
         .as_str()

@@ -80,8 +80,8 @@ macro_rules! settings {
             /// The settings of this section.
             pub const KEYS: &[$crate::catalog::setting::Key] = {
                 use $crate::catalog::setting::{Form::*, Scope::*, *};
-                // A repetition of a macro can't use the lines of another, so each declaration gets
-                // a name first.
+                // The optional key can't be expanded together with the doc lines, because they
+                // repeat differently. So each field's declaration first becomes a constant.
                 $(
                     #[allow(unused, non_upper_case_globals)]
                     const $field: Declaration = Declaration {
@@ -113,7 +113,7 @@ pub enum Scope {
     StoredWorld,
     /// Simulated clients and operations.
     Workload,
-    /// What a checked simulation draws and expects.
+    /// The settings of `leasehold check`: what its seeds choose at random, and what it expects.
     Check,
 }
 
@@ -122,7 +122,7 @@ pub enum Scope {
 pub struct Key {
     /// Name at the top level of a file, and of the flag if there is one.
     pub name: &'static str,
-    /// What it describes.
+    /// The part of the system that the setting describes, which decides whether it is stored.
     pub scope: Scope,
     /// Section of a file and of serialized settings. Empty for the top level.
     pub section: &'static str,
@@ -207,12 +207,14 @@ impl Key {
             .to_owned()
     }
 
-    /// Its value in settings with sections, as in a file. `None` if it is not set.
+    /// The value of this setting in a struct that has all sections, in the form of a settings file.
+    /// `None` if it is not set.
     pub fn value(&self, settings: &impl Serialize) -> Option<Value> {
         self.read(&json!(settings))
     }
 
-    /// The value of this setting in settings with sections, as on the command line.
+    /// The value of this setting in a struct that has all sections, in the form of the command
+    /// line.
     pub fn text(&self, settings: &impl Serialize) -> String {
         self.value(settings)
             .map_or("none".to_owned(), |value| to_text(&value))
@@ -274,7 +276,8 @@ impl Key {
     }
 }
 
-/// Checks the ranges of these keys in settings with sections.
+/// Checks that each of these keys has a value within its range. `settings` is a struct that has
+/// their sections.
 pub fn check_ranges(
     keys: impl Iterator<Item = &'static Key>,
     settings: &impl Serialize,

@@ -1,4 +1,8 @@
 //! [`SizeEstimator`]: the sizes that successive batches would have in `compact` and `columnar`.
+//!
+//! A size record compares the formats, although its batch is stored in only one of them. So the
+//! process that executes the writes estimates the other sizes from *samples*, a few batches that it
+//! really encodes.
 
 use std::time::Duration;
 
@@ -14,7 +18,8 @@ use crate::records::sizes::formats::{ComparedFormats, scale};
 /// A sample is used until changes or ageing may have moved a size by this much.
 const MAX_DRIFT_PERCENT: u64 = 5;
 
-/// The bytes that the change of one lease can usually add to a batch: a start of its own.
+/// The bytes that the change of one lease usually adds to a batch, because the lease then has a
+/// start that it shares with no other lease.
 const BYTES_PER_CHANGE: u64 = 4;
 
 /// The bytes that even a single change can add to a batch in `columnar`, because it may need
@@ -37,7 +42,8 @@ pub struct SizeEstimator {
 
 impl SizeEstimator {
     /// Returns the sizes of the next batch, in which `changed` leases have changed other than by a
-    /// renewal. The figures have no times. A size is missing if the format can't store the batch.
+    /// renewal. The result has no encoding or decoding times. A size is missing if the format can't
+    /// store the batch.
     pub fn estimate(&mut self, batch: &LeaseBatch, changed: u32) -> ComparedFormats {
         if let Some(sample) = &mut self.sample {
             sample.changed_since += u64::from(changed);
@@ -72,7 +78,8 @@ struct SizeSample {
     columnar_bytes: Option<u64>,
     leases: u64,
     own_expirations: u64,
-    /// The common expiration from which on the leases are too old for this sample.
+    /// The sample is outdated when renewals have moved the common expiration (the one that all
+    /// renewed leases share) to this time, because older leases take more bytes in `compact`.
     aged_at: ClusterTime,
     /// Number of changes of leases since the sample.
     changed_since: u64,
@@ -80,7 +87,8 @@ struct SizeSample {
 
 impl SizeSample {
     fn of(batch: &LeaseBatch) -> Self {
-        // After deltas, the dictionary can have nodes that a whole batch would leave out.
+        // After deltas, the batch's dictionary of nodes can have entries that no lease uses. A
+        // snapshot would leave them out.
         let whole = batch.clone().normalized();
         let size = |format| Some(codec::encode(format, &whole).ok()?.len() as u64);
         // `compact` has a byte for each missing partition, so a single lease can take hundreds of
@@ -101,8 +109,8 @@ impl SizeSample {
     }
 
     fn is_outdated(&self, batch: &LeaseBatch) -> bool {
-        // The leases of a node that is down are not renewed. That is no change, but they then need
-        // their own expiration.
+        // The leases of a node that is down are not renewed. That does not count as a change, but
+        // the batch grows, because each of them then needs an expiration of its own.
         let not_renewed = count_own_expirations(batch).abs_diff(self.own_expirations);
         let drift_bytes = match self.changed_since + not_renewed {
             0 => 0,
@@ -121,7 +129,8 @@ fn count_own_expirations(batch: &LeaseBatch) -> u64 {
     counts.sum()
 }
 
-/// The common expiration at which renewals alone will have made a batch noticeably larger.
+/// The time at which renewals alone will have made a batch noticeably larger, as a value of the
+/// expiration that its renewed leases share.
 ///
 /// `compact` stores the duration of each lease as a varint, which needs another byte after 16 s, 35
 /// minutes and 3 days. A lease takes at least 4 bytes, so the batch has grown by at most 5 % when a

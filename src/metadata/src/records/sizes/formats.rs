@@ -41,14 +41,14 @@ impl ComparedFormats {
         [self.naive, self.compact, self.columnar]
     }
 
-    /// Whether any format has times.
+    /// Whether the time to encode was measured for any format.
     pub fn has_times(&self) -> bool {
         self.to_array()
             .iter()
             .any(|figures| figures.encode_us.is_some())
     }
 
-    /// Takes the times of `sample`, and keeps the sizes.
+    /// Copies the encoding and decoding times from `sample`, and leaves the sizes unchanged.
     pub fn set_times(&mut self, sample: Self) {
         let own = [&mut self.naive, &mut self.compact, &mut self.columnar];
         for (figures, sampled) in own.into_iter().zip(sample.to_array()) {
@@ -81,9 +81,9 @@ pub(super) struct FormatSums {
     pub bytes: u64,
     /// The size in the naive format of the batches that have no size in this format.
     pub unknown_naive_bytes: u64,
-    /// Number of estimated sizes.
+    /// Number of batches whose size in this format is only an estimate.
     pub estimates: u64,
-    /// The times of the rows that have any.
+    /// The measured times to encode and decode. Only some size records have such a sample.
     pub samples: TimeSamples,
 }
 

@@ -1,13 +1,19 @@
-//! Sizes of the stored batches over time.
+//! Sizes of the stored batches over time, for `leasehold sizes` and the dashboard.
 //!
-//! Each batch is stored with a [`SizeRecord`]. When the batch is compacted, the rows of its 10
-//! minutes are packed into one value without loss. Later that pack is merged into a bucket, which
-//! has only their [`SizeSums`]. A [`SizeReport`] sums up rows, packs and buckets for a range of
-//! time.
+//! Each batch is stored with a [`SizeRecord`]. To save space, size records pass through three
+//! stages as they age:
 //!
-//! The process that executes a write adds what the driver does not know to its row: the
-//! [`UnrecordedBytes`] of other writes, the [`FormatFigures`] of the formats that are not stored,
-//! and whether the process is still starting.
+//! 1. A new size record has its own key.
+//! 2. When its batch is compacted, the size records of the same 10 minutes are put into one value,
+//!    a *pack*, without loss.
+//! 3. Later the pack is *merged* into a *bucket*, which keeps only the [`SizeSums`] of these 10
+//!    minutes.
+//!
+//! A [`SizeReport`] sums up all three stages for a range of time.
+//!
+//! The process that executes a write completes the size record with what the driver does not know:
+//! the [`UnrecordedBytes`] of other writes, the [`FormatFigures`] of the formats that are not
+//! stored, and whether the process is still starting.
 
 mod estimator;
 mod formats;

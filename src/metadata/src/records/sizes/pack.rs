@@ -13,34 +13,33 @@ use crate::records::keys::{RecordError, SIZE_PREFIX, checked, size_key, timestam
 /// First byte of a pack.
 const TAG: u8 = 1;
 
-/// Maximum number of rows in a pack.
-const MAX_PACKED_ROWS: usize = 2_000;
+const MAX_RECORDS_PER_PACK: usize = 2_000;
 
 /// No valid size record has more bytes.
-const MAX_ROW_BYTES: usize = 126;
+const MAX_SIZE_RECORD_BYTES: usize = 126;
 
 /// Replaces a damaged size record whose length does not fit into a pack. It has no checksum, so
 /// readers still find the damage.
-const DAMAGED_ROW: &[u8] = &[0];
+const DAMAGED_SIZE_RECORD: &[u8] = &[0];
 
 /// A size record in a pack.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PackedRow {
-    /// The time in the key of the row.
+pub struct PackedSizeRecord {
+    /// The time in the key of the size record.
     pub time: HybridTimestamp,
-    /// The revision that stored the row and its batch.
+    /// The revision that stored the size record and its batch.
     pub revision: Revision,
-    /// The value of the row, with its checksum. It has 1 to 126 bytes.
+    /// The value of the size record, with its checksum. It has 1 to 126 bytes.
     pub value: Bytes,
 }
 
-impl PackedRow {
+impl PackedSizeRecord {
     /// Returns `None` if the key is not that of a size record.
     pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
-        let value = if (1..=MAX_ROW_BYTES).contains(&entry.value.len()) {
+        let value = if (1..=MAX_SIZE_RECORD_BYTES).contains(&entry.value.len()) {
             entry.value.clone()
         } else {
-            DAMAGED_ROW.into()
+            DAMAGED_SIZE_RECORD.into()
         };
         Some(Self {
             time: timestamp_in_key(SIZE_PREFIX, &entry.key)?,
@@ -60,51 +59,54 @@ impl PackedRow {
     }
 }
 
-/// Encodes 1 to 2,000 rows, in ascending order of time. The result has no checksum yet.
-pub fn encode(rows: &[PackedRow]) -> Vec<u8> {
+/// Encodes 1 to 2,000 size records, in ascending order of time. The result has no checksum yet.
+pub fn encode(size_records: &[PackedSizeRecord]) -> Vec<u8> {
     let mut out = vec![TAG];
-    reader::put(&mut out, rows.len() as i64);
-    let mut previous: Option<&PackedRow> = None;
-    for row in rows {
+    reader::put(&mut out, size_records.len() as i64);
+    let mut previous: Option<&PackedSizeRecord> = None;
+    for size_record in size_records {
         let time = previous.map_or(0, |previous| previous.time.physical());
         let revision = previous.map_or(0, |previous| previous.revision);
-        reader::put(&mut out, row.time.physical().wrapping_sub(time) as i64);
-        reader::put(&mut out, row.time.logical().into());
-        reader::put(&mut out, row.revision.wrapping_sub(revision) as i64);
-        if previous.is_some_and(|previous| previous.value == row.value) {
+        reader::put(
+            &mut out,
+            size_record.time.physical().wrapping_sub(time) as i64,
+        );
+        reader::put(&mut out, size_record.time.logical().into());
+        reader::put(&mut out, size_record.revision.wrapping_sub(revision) as i64);
+        if previous.is_some_and(|previous| previous.value == size_record.value) {
             reader::put(&mut out, 0);
         } else {
-            reader::put(&mut out, row.value.len() as i64);
-            out.extend_from_slice(&row.value);
+            reader::put(&mut out, size_record.value.len() as i64);
+            out.extend_from_slice(&size_record.value);
         }
-        previous = Some(row);
+        previous = Some(size_record);
     }
     out
 }
 
-/// The inverse of [`encode`].
+/// Decodes a pack, without its checksum, into the size records that [`encode`] was given.
 ///
 /// # Errors
 /// If the bytes are not a pack.
-pub fn decode(bytes: &[u8]) -> Result<Vec<PackedRow>, DecodeError> {
+pub fn decode(bytes: &[u8]) -> Result<Vec<PackedSizeRecord>, DecodeError> {
     let mut reader = Reader::new(bytes);
     match reader.u8("tag")? {
         TAG => {}
         tag => return Err(invalid(0, "tag", format!("{tag} instead of {TAG}"))),
     }
-    let count = reader.count("rows", 1..=MAX_PACKED_ROWS as i64, 4)?;
-    let mut rows = Vec::with_capacity(count);
+    let count = reader.count("rows", 1..=MAX_RECORDS_PER_PACK as i64, 4)?;
+    let mut size_records = Vec::with_capacity(count);
     for _ in 0..count {
-        rows.push(decode_row(&mut reader, rows.last())?);
+        size_records.push(decode_size_record(&mut reader, size_records.last())?);
     }
     reader.finish("pack")?;
-    Ok(rows)
+    Ok(size_records)
 }
 
-fn decode_row(
+fn decode_size_record(
     reader: &mut Reader<'_>,
-    previous: Option<&PackedRow>,
-) -> Result<PackedRow, DecodeError> {
+    previous: Option<&PackedSizeRecord>,
+) -> Result<PackedSizeRecord, DecodeError> {
     let offset = reader.offset();
     let elapsed = reader.ranged("time", 0..=MAX_PHYSICAL as i64)? as u64;
     let logical = reader.ranged("logical time", 0..=u16::MAX.into())? as u16;
@@ -113,7 +115,10 @@ fn decode_row(
         .map_err(|error| invalid(offset, "time", error.to_string()))?;
     let revision = previous.map_or(0, |previous| previous.revision);
     let revision = revision.wrapping_add(reader.varint("revision")? as u64);
-    let value = match (reader.ranged("length", 0..=MAX_ROW_BYTES as i64)?, previous) {
+    let value = match (
+        reader.ranged("length", 0..=MAX_SIZE_RECORD_BYTES as i64)?,
+        previous,
+    ) {
         (0, Some(previous)) => previous.value.clone(),
         (0, None) => {
             return Err(invalid(
@@ -124,19 +129,23 @@ fn decode_row(
         }
         (length, _) => reader.take(length as usize, "size record")?.into(),
     };
-    Ok(PackedRow {
+    Ok(PackedSizeRecord {
         time,
         revision,
         value,
     })
 }
 
-/// The size records of a stored pack, as they were stored before.
+/// Turns a stored pack back into the entries that its size records were before packing, with their
+/// keys and revisions.
 pub(crate) fn unpack(pack: &Entry) -> Result<Vec<Entry>, RecordError> {
     const WHAT: &str = "packed size records";
-    let rows = decode(checked(WHAT, pack)?)
+    let size_records = decode(checked(WHAT, pack)?)
         .map_err(|error| RecordError::invalid(WHAT, pack.mod_revision, error))?;
-    Ok(rows.into_iter().map(PackedRow::into_entry).collect())
+    Ok(size_records
+        .into_iter()
+        .map(PackedSizeRecord::into_entry)
+        .collect())
 }
 
 #[cfg(test)]
@@ -145,18 +154,18 @@ mod tests {
 
     #[test]
     fn pack_has_known_bytes() {
-        let row = |physical, logical, revision, value: &[u8]| PackedRow {
+        let size_record = |physical, logical, revision, value: &[u8]| PackedSizeRecord {
             time: HybridTimestamp::new(physical, logical).unwrap(),
             revision,
             value: value.into(),
         };
-        let rows = [
-            row(100, 0, 7, b"ab"),
-            row(2_600, 0, 8, b"ab"),
-            row(2_600, 1, 13, b"c"),
+        let size_records = [
+            size_record(100, 0, 7, b"ab"),
+            size_record(2_600, 0, 8, b"ab"),
+            size_record(2_600, 1, 13, b"c"),
         ];
         let bytes = b"\x01\x04\x65\x01\x08\x03ab\xc5\x13\x01\x02\x01\x01\x02\x06\x02c";
-        assert_eq!(encode(&rows), bytes);
-        assert_eq!(decode(bytes).unwrap(), rows);
+        assert_eq!(encode(&size_records), bytes);
+        assert_eq!(decode(bytes).unwrap(), size_records);
     }
 }

@@ -1,4 +1,10 @@
-//! [`SizeReport`]: the sizes of a range of time in buckets, from single and merged rows.
+//! [`SizeReport`]: the sizes of the batches of a range of time, for `leasehold sizes` and the HTTP
+//! API.
+//!
+//! A report divides its range into intervals, its *buckets*, whose width the caller chooses. These
+//! differ from the *stored buckets*, which have the sums of the old size records of 10 minutes
+//! each. A report reads the stored buckets, then the packs, and then the size records that still
+//! have their own keys.
 
 use std::time::Duration;
 
@@ -13,12 +19,13 @@ use crate::records::keys::{
 use crate::records::read::ReadError;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start, decode_bucket};
-use crate::records::sizes::read::{for_each_entry, pack_range, rows_in_pack};
+use crate::records::sizes::read::{for_each_entry, pack_range, size_records_in_pack};
 use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
 
-/// Maximum number of buckets in a report. A year has 52,560 of 10 minutes.
+/// Maximum number of buckets (intervals of time) in a report. It is enough for a year in buckets of
+/// 10 minutes, which needs 52,560.
 pub const MAX_BUCKETS: u64 = 60_000;
 
 /// Smallest width of a bucket.
@@ -194,19 +201,23 @@ impl SizeReport {
             last_time: buckets.total.last.time,
             batches: buckets.total.batches,
         });
-        let rows = range(SIZE_PREFIX, since);
+        let size_records = range(SIZE_PREFIX, since);
         let packs = Range {
             at,
             ..pack_range(since, until)
         };
-        for_each_entry(store, packs, |pack| match rows_in_pack(pack, &rows) {
-            Ok(entries) => entries.iter().try_for_each(|entry| buckets.add_row(entry)),
-            Err(_) => {
-                buckets.add_damage(SIZE_PACK_PREFIX, pack);
-                Ok(())
+        for_each_entry(store, packs, |pack| {
+            match size_records_in_pack(pack, &size_records) {
+                Ok(entries) => entries
+                    .iter()
+                    .try_for_each(|entry| buckets.add_size_record(entry)),
+                Err(_) => {
+                    buckets.add_damage(SIZE_PACK_PREFIX, pack);
+                    Ok(())
+                }
             }
         })?;
-        for_each_entry(store, rows, |entry| buckets.add_row(entry))?;
+        for_each_entry(store, size_records, |entry| buckets.add_size_record(entry))?;
         Ok(Self {
             by: buckets.by,
             summary: SizeSummary::from(&buckets.total),
@@ -220,7 +231,8 @@ impl SizeReport {
 /// The buckets of a report while it is read.
 struct Buckets {
     by: Duration,
-    /// If the width is chosen: the number of buckets above which it grows.
+    /// With [`BucketWidth::ForCount`], the buckets are widened whenever the report would need more
+    /// than this number. `None` for a fixed width.
     max_count: Option<u64>,
     list: Vec<Bucket>,
     total: SizeSums,
@@ -252,10 +264,9 @@ impl Buckets {
         })
     }
 
-    /// Adds the next size record.
-    fn add_row(&mut self, entry: &Entry) -> Result<(), ReportError> {
+    fn add_size_record(&mut self, entry: &Entry) -> Result<(), ReportError> {
         match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
-            Some(row) => self.add(&SizeSums::from(&row?), MILLISECOND),
+            Some(size_record) => self.add(&SizeSums::from(&size_record?), MILLISECOND),
             None => {
                 self.add_damage(SIZE_PREFIX, entry);
                 Ok(())
@@ -268,7 +279,8 @@ impl Buckets {
         let Some(from) = time_in_key(prefix, &entry.key).map(bucket_start) else {
             return;
         };
-        // The report also reads the packs that begin at the end of its range.
+        // The report also reads packs just after the end of its range, because the key of a pack
+        // has the time of its last size record. Their damage does not concern the report.
         if self.until.is_some_and(|until| from >= until) {
             return;
         }
@@ -278,7 +290,9 @@ impl Buckets {
         damaged.to = damaged.to.max(to);
     }
 
-    /// Adds later sums, which can be divided only at multiples of `step`.
+    /// Adds the sums of the next batches. `step` is their resolution in time: 10 minutes for merged
+    /// size records, and a millisecond for a single one. The width of their bucket is rounded up to
+    /// a multiple of it.
     fn add(&mut self, sums: &SizeSums, step: Duration) -> Result<(), ReportError> {
         self.total.append(sums);
         let first = self.total.first.time;
@@ -297,7 +311,8 @@ impl Buckets {
         }
     }
 
-    /// Changes to the next round width.
+    /// Changes to the next width in [`ROUND_WIDTHS`], or doubles the largest, and joins the
+    /// existing buckets accordingly.
     fn widen(&mut self) {
         let mut widths = ROUND_WIDTHS.into_iter().map(Duration::from_secs);
         let next = widths.find(|width| *width > self.by);

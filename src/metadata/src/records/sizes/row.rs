@@ -1,4 +1,8 @@
-//! [`SizeRecord`]: how many bytes one stored batch took. docs/STORE.md describes its bytes.
+//! [`SizeRecord`]: how many bytes one stored batch took, and why it was written. `write.rs` stores
+//! it in the transaction of its batch. docs/STORE.md describes its bytes.
+//!
+//! In the names of the fields, *record* alone is the encoded batch (a snapshot or a delta), and
+//! *bookkeeping* is everything else that the cluster stores.
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::record::{format_code, header_size};
@@ -20,10 +24,10 @@ use crate::records::sizes::samples::{decode_micros, encode_micros};
 /// The `format` of a delta's size record.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
-/// First byte of a stored row. Earlier builds have written lower ones.
+/// First byte of a stored size record. Earlier builds have written lower ones.
 const TAG: u8 = 4;
 
-/// The tag, the causes and the format.
+/// A size record begins with one byte each for its tag, the causes of the write, and the format.
 const HEADER_BYTES: usize = 3;
 
 /// Stands for a delta in place of the code of a format.
@@ -35,7 +39,7 @@ const SNAPSHOT_FLAG: u8 = 0x80;
 /// Added to the code of the format if the process was still starting.
 const STARTUP_FLAG: u8 = 0x40;
 
-/// Added to the bits of the causes if the row ends with the times of a sample.
+/// Set in the byte of the causes if the size record ends with measured times to encode and decode.
 const TIMES_FLAG: u8 = 0x80;
 
 /// Size of one stored batch.
@@ -90,7 +94,7 @@ fn is_unknown(revision: &Revision) -> bool {
 }
 
 impl SizeRecord {
-    /// Creates the row of a batch. `format` is that of whole batches.
+    /// Creates the size record of a batch. `format` is that of whole batches.
     pub fn new(
         time: HybridTimestamp,
         cause: WriteCause,
@@ -100,7 +104,7 @@ impl SizeRecord {
         naive_bytes: u64,
     ) -> Self {
         let format = (kind != RecordKind::Delta).then_some(format);
-        let mut row = Self {
+        let mut size_record = Self {
             revision: 0,
             time: time.time(),
             cause: cause.to_string(),
@@ -117,11 +121,11 @@ impl SizeRecord {
             formats: ComparedFormats::default(),
             other_bytes: 0,
         };
-        row.set_formats(ComparedFormats::default());
-        row
+        size_record.set_formats(ComparedFormats::default());
+        size_record
     }
 
-    /// Creates the row of a write. `format` is that of whole batches.
+    /// Creates the size record of a write. `format` is that of whole batches.
     pub fn of(write: &BatchWrite, format: Format, record_bytes: u64) -> Self {
         Self::new(
             write.time,
@@ -133,14 +137,15 @@ impl SizeRecord {
         )
     }
 
-    /// Adds bytes of other keys and values, which no other row includes.
+    /// Counts further keys and values as part of this write, such as the heartbeats since the
+    /// previous batch. No other size record may count the same bytes.
     pub fn add_bookkeeping(&mut self, bytes: u64) {
         self.other_bytes = self.other_bytes.saturating_add(bytes);
         self.set_totals();
     }
 
-    /// Sets the estimated sizes of the batch, and the times of a sample if there are any. Exact
-    /// sizes are not replaced.
+    /// Sets the estimated sizes of the batch in the formats that are not stored, and any measured
+    /// times to encode and decode. Sizes that are known exactly are not replaced.
     pub fn set_formats(&mut self, estimates: ComparedFormats) {
         self.formats = estimates;
         self.set_exact_sizes();
@@ -187,7 +192,7 @@ impl SizeRecord {
         figures.is_estimate = false;
     }
 
-    /// Sets `bookkeeping_bytes` and `stored_bytes`, which include this row itself.
+    /// Sets `bookkeeping_bytes` and `stored_bytes`, which include this size record itself.
     fn set_totals(&mut self) {
         let record_key = if self.is_delta() {
             DELTA_KEY_BYTES
@@ -267,7 +272,7 @@ impl SizeRecord {
         with_checksum(&value)
     }
 
-    /// Decodes a stored row.
+    /// Decodes a stored size record.
     ///
     /// # Errors
     /// If the key or the value is not valid.
@@ -278,16 +283,16 @@ impl SizeRecord {
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
         let value = checked("size record", entry)?;
         check_not_earlier("size record", entry, TAG)?;
-        let mut row = Self::decode(value).map_err(|error| invalid(error.to_string()))?;
-        if row.changed_for_tables > row.changed {
+        let mut size_record = Self::decode(value).map_err(|error| invalid(error.to_string()))?;
+        if size_record.changed_for_tables > size_record.changed {
             let reason = "it has more changes for tables than changes";
             return Err(invalid(reason.to_owned()));
         }
-        row.revision = entry.mod_revision;
-        row.time = time;
-        row.set_exact_sizes();
-        row.set_totals();
-        Ok(row)
+        size_record.revision = entry.mod_revision;
+        size_record.time = time;
+        size_record.set_exact_sizes();
+        size_record.set_totals();
+        Ok(size_record)
     }
 
     fn decode(value: &[u8]) -> Result<Self, DecodeError> {
@@ -304,7 +309,7 @@ impl SizeRecord {
             return Err(invalid(2, "format", format!("unknown code {code}")));
         }
         let mut number = |field| reader.varint(field).map(|number| number as u64);
-        let mut row = Self {
+        let mut size_record = Self {
             revision: 0,
             time: ClusterTime::ZERO,
             cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
@@ -325,7 +330,7 @@ impl SizeRecord {
             naive,
             compact,
             columnar,
-        } = &mut row.formats;
+        } = &mut size_record.formats;
         compact.bytes = Some(number("compact bytes")?);
         columnar.bytes = Some(number("columnar bytes")?);
         if causes & TIMES_FLAG != 0 {
@@ -335,12 +340,13 @@ impl SizeRecord {
             }
         }
         reader.finish("size record")?;
-        Ok(row)
+        Ok(size_record)
     }
 }
 
-/// Fails if an earlier build has written a row or a bucket, with a tag below `present_tag`. The
-/// error calls the value `what`.
+/// Fails if the first byte of a size record or bucket is a tag below `present_tag`. An earlier
+/// build has written such a value, so it is reported as unsupported and not as damaged. The error
+/// calls the value `what`.
 pub(super) fn check_not_earlier(
     what: &'static str,
     entry: &Entry,

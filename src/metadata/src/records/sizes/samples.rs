@@ -1,4 +1,6 @@
-//! `TimeSamples`: the times of one format in successive size records, and their medians.
+//! How long a format takes to encode and decode a batch. Only some batches are timed, and each such
+//! measurement is a *sample*. `TimeSamples` collects the samples of successive size records, and
+//! calculates their medians for a report.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
@@ -10,15 +12,17 @@ const TIME_UNITS_PER_MICRO: f64 = 10.0;
 /// 45 days.
 const MAX_SAMPLES: usize = 1 << 16;
 
-/// A sample counts for a batch if their sizes differ by at most this factor. Samples are more
-/// frequent while a cluster grows, and a small batch takes longer for each lease.
+/// The median time for a batch uses only samples whose size differs from that batch's by at most
+/// this factor. Otherwise the many samples of a growing cluster would distort it, because a small
+/// batch takes longer for each lease.
 const MAX_SIZE_FACTOR: f64 = 2.0;
 
-/// This number of samples counts even if their sizes differ more, so that a slow sample never
-/// decides alone.
+/// A median uses at least this many samples, even if they exceed [`MAX_SIZE_FACTOR`], so that one
+/// slow sample never decides it alone.
 const MIN_COUNTED_SAMPLES: usize = 2;
 
-/// A varint and two times.
+/// The smallest stored sample: one byte for the size of the batch, and the times to encode and to
+/// decode.
 const MIN_SAMPLE_BYTES: usize = 1 + 2 * size_of::<u32>();
 
 /// The median of some times. Of two middle ones it is the shorter, because other load on the
@@ -29,7 +33,8 @@ pub fn median_time(times: impl IntoIterator<Item = f64>) -> Option<f64> {
     times.get(times.len().checked_sub(1)? / 2).copied()
 }
 
-/// A time as it is stored. 0 stands for no time.
+/// Converts microseconds to the stored unit, tenths of a microsecond. 0 stands for `None`, so a
+/// measured time is at least 1.
 pub(super) fn encode_micros(micros: Option<f64>) -> u32 {
     micros.map_or(0, |micros| {
         ((micros * TIME_UNITS_PER_MICRO).round() as u32).max(1)
@@ -126,7 +131,8 @@ impl TimeSamples {
 mod tests {
     use super::*;
 
-    /// Each pair has the size of a batch and its time.
+    /// Creates one sample from each pair of a batch's naive size in bytes and a time in
+    /// microseconds.
     fn samples(pairs: &[(u64, f64)]) -> TimeSamples {
         let mut samples = TimeSamples::default();
         for &(naive_bytes, micros) in pairs {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
-use crate::records::sizes::sums::{RowValues, SizeSums};
+use crate::records::sizes::sums::{EndValues, SizeSums};
 
 /// Sums of some size records. Unknown values are null.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -116,9 +116,9 @@ const MS_PER_DAY: f64 = 86_400_000.0;
 const MIN_RATE_PERIOD: Duration = Duration::from_secs(60);
 
 impl SizeSummary {
-    /// Sums up rows in ascending order of time.
-    pub fn of(rows: &[SizeRecord]) -> Self {
-        Self::from(&SizeSums::of(rows))
+    /// Sums up size records in ascending order of time.
+    pub fn of(size_records: &[SizeRecord]) -> Self {
+        Self::from(&SizeSums::of(size_records))
     }
 }
 
@@ -131,7 +131,7 @@ impl From<&SizeSums> for SizeSummary {
         let running = sums.running;
         let period = Some(running.time).filter(|period| *period >= MIN_RATE_PERIOD);
         let per_day = |total: u64| Some(divide(total, period?.millis())? * MS_PER_DAY);
-        let end = |values: RowValues, [leases, bytes]: [u64; 2]| RangeEnd {
+        let end = |values: EndValues, [leases, bytes]: [u64; 2]| RangeEnd {
             leases: values.leases,
             bytes_per_lease: divide(bytes, leases),
             naive_bytes_per_lease: divide(values.naive_bytes, values.leases),
@@ -198,12 +198,12 @@ mod tests {
     use super::*;
     use crate::records::request::{RecordKind, WriteCause};
 
-    /// A row of which half is the record.
-    fn row(time: u64, cause: &str, stored_bytes: u64) -> SizeRecord {
+    /// A size record in which half of `stored_bytes` is the encoded batch.
+    fn size_record(time: u64, cause: &str, stored_bytes: u64) -> SizeRecord {
         let time = HybridTimestamp::new(time, 0).unwrap();
         let kind = (RecordKind::Full, Format::CompactV2);
         let naive_bytes = stored_bytes.saturating_mul(10);
-        let mut row = SizeRecord::new(
+        let mut size_record = SizeRecord::new(
             time,
             WriteCause::default(),
             kind,
@@ -211,30 +211,30 @@ mod tests {
             stored_bytes / 2,
             naive_bytes,
         );
-        cause.clone_into(&mut row.cause);
-        row.bookkeeping_bytes = stored_bytes / 2;
-        row.stored_bytes = stored_bytes;
-        row
+        cause.clone_into(&mut size_record.cause);
+        size_record.bookkeeping_bytes = stored_bytes / 2;
+        size_record.stored_bytes = stored_bytes;
+        size_record
     }
 
     #[test]
     fn summary_without_period_has_no_daily_rates() {
         assert_eq!(SizeSummary::of(&[]), SizeSummary::default());
-        let one = SizeSummary::of(&[row(7, "grant", 100)]);
+        let one = SizeSummary::of(&[size_record(7, "grant", 100)]);
         assert_eq!(one.mean_stored_bytes, Some(100.0));
         assert_eq!(one.stored_bytes_per_day, None);
     }
 
     #[test]
     fn summary_counts_renewals_with_other_causes() {
-        let rows = [
-            row(1_000, "renewal", 100),
-            row(2_000, "grant", 100),
-            row(3_500, "renewal+deny", 100),
-            row(4_000, "publish", 100),
-            row(65_000, "renewal", 200),
+        let size_records = [
+            size_record(1_000, "renewal", 100),
+            size_record(2_000, "grant", 100),
+            size_record(3_500, "renewal+deny", 100),
+            size_record(4_000, "publish", 100),
+            size_record(65_000, "renewal", 200),
         ];
-        let summary = SizeSummary::of(&rows);
+        let summary = SizeSummary::of(&size_records);
         assert_eq!((summary.rows, summary.renewals), (5, 3));
         assert_eq!(
             summary.longest_renewal_gap,
@@ -251,16 +251,16 @@ mod tests {
     fn daily_rates_leave_out_starts_and_the_time_before_them() {
         const DAY: u64 = 86_400_000;
         let startup = |time| {
-            let mut row = row(time, "grant", 1_000_000);
-            row.is_startup = true;
-            row
+            let mut size_record = size_record(time, "grant", 1_000_000);
+            size_record.is_startup = true;
+            size_record
         };
         let summary = SizeSummary::of(&[
             startup(1),
             startup(1_000),
-            row(31_000, "renewal", 100),
+            size_record(31_000, "renewal", 100),
             startup(DAY),
-            row(DAY + 30_000, "renewal", 100),
+            size_record(DAY + 30_000, "renewal", 100),
         ]);
         assert_eq!(summary.rate_period, Some(Duration::from_secs(60)));
         assert_eq!(summary.stored_bytes_per_day.unwrap().round(), 288_000.0);
@@ -269,8 +269,11 @@ mod tests {
 
     #[test]
     fn summary_of_extreme_rows_does_not_overflow() {
-        let rows = [row(9, "renewal", u64::MAX), row(3, "renewal", u64::MAX)];
-        let summary = SizeSummary::of(&rows);
+        let size_records = [
+            size_record(9, "renewal", u64::MAX),
+            size_record(3, "renewal", u64::MAX),
+        ];
+        let summary = SizeSummary::of(&size_records);
         assert_eq!(summary.longest_renewal_gap, Some(Duration::ZERO));
         assert_eq!(summary.stored_bytes_per_day, None);
     }

@@ -1,4 +1,7 @@
 //! [`SizeSums`]: exact sums of successive size records.
+//!
+//! Reports add up size records with this type. It is also the content of a *stored bucket*, the
+//! value that replaces the old size records of 10 minutes.
 
 use std::time::Duration;
 
@@ -17,14 +20,16 @@ pub(super) const BUCKET_TAG: u8 = 5;
 const STARTUP_FLAG: u8 = 1;
 const INCOMPLETE_FLAG: u8 = 2;
 
-/// Sums, maxima, the first and last values, and the sampled times of successive size records. The
-/// sums do not depend on how the rows were grouped, and end at `u64::MAX`.
+/// Sums, maxima, the first and last values, and the measured times of successive size records. The
+/// result is the same in whichever portions the size records are added. The sums saturate at
+/// `u64::MAX`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
-    pub(super) first: RowValues,
-    pub(super) last: RowValues,
-    /// Whether the first row [is part of a start](SizeRecord::is_startup).
+    pub(super) first: EndValues,
+    pub(super) last: EndValues,
+    /// Whether the first batch was stored [while its process was
+    /// starting](SizeRecord::is_startup).
     first_is_startup: bool,
     /// Whether size records were left out because they were damaged.
     pub(super) is_incomplete: bool,
@@ -40,7 +45,8 @@ pub struct SizeSums {
     /// Batches that prolonged leases, with the times of the first and the last.
     pub(super) renewals: Series<ClusterTime>,
     pub(super) longest_renewal_gap: Duration,
-    /// Bytes of the records for renewals, snapshots, changes of holders, and tables.
+    /// Bytes of the encoded batches by the purpose of their write, in this order: renewals,
+    /// snapshots, changes of holders, and new or dropped tables.
     pub(super) purposes: [u64; 4],
     /// Number of batches that were stored whole in `naive`, `compact` and `columnar`.
     pub(super) whole_by_format: [u64; 3],
@@ -48,19 +54,20 @@ pub struct SizeSums {
     formats: [FormatSums; 3],
 }
 
-/// The values of one row.
+/// The values that the sums keep of their first and of their last size record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct RowValues {
+pub(super) struct EndValues {
     pub time: ClusterTime,
     pub leases: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
 }
 
-/// The sums behind the rates per day. Each row counts together with the time since the row before
-/// it, so the first row does not count. Neither do the rows of a start, because the cluster may
-/// have been stopped before them, and because they grant leases that are not granted again every
-/// day.
+/// The sums from which the rates per day are calculated.
+///
+/// Each batch counts together with the time since the batch before it, so the first one does not
+/// count. Neither do the batches of a starting process, because the cluster may have been stopped
+/// before them, and because they grant leases that are not granted again every day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RunningSums {
     pub time: Duration,
@@ -78,7 +85,8 @@ impl RunningSums {
     }
 }
 
-/// The batches of one kind. All values are 0 if there is none.
+/// The number and bytes of the batches of one kind, such as renewals, and a value of the first and
+/// of the last of them. All fields are 0 if there is no such batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Series<T> {
     pub count: u64,
@@ -88,10 +96,10 @@ pub(super) struct Series<T> {
 }
 
 impl<T: Copy + Default> Series<T> {
-    fn of(row: &SizeRecord, value: Option<T>) -> Self {
+    fn of(size_record: &SizeRecord, value: Option<T>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             count: 1,
-            bytes: row.record_bytes,
+            bytes: size_record.record_bytes,
             first: value,
             last: value,
         })
@@ -114,54 +122,63 @@ fn add(sum: &mut u64, number: u64) {
 }
 
 impl From<&SizeRecord> for SizeSums {
-    fn from(row: &SizeRecord) -> Self {
-        let values = RowValues {
-            time: row.time,
-            leases: row.leases,
-            stored_bytes: row.stored_bytes,
-            naive_bytes: row.naive_bytes,
+    fn from(size_record: &SizeRecord) -> Self {
+        let values = EndValues {
+            time: size_record.time,
+            leases: size_record.leases,
+            stored_bytes: size_record.stored_bytes,
+            naive_bytes: size_record.naive_bytes,
         };
-        let whole = (!row.is_delta()).then_some([row.leases, row.record_bytes]);
+        let whole =
+            (!size_record.is_delta()).then_some([size_record.leases, size_record.record_bytes]);
         Self {
             batches: 1,
             first: values,
             last: values,
-            first_is_startup: row.is_startup,
+            first_is_startup: size_record.is_startup,
             is_incomplete: false,
             running: RunningSums::default(),
-            max_leases: row.leases,
-            largest_bytes: row.record_bytes,
-            naive_bytes: row.naive_bytes,
-            bookkeeping_bytes: row.bookkeeping_bytes,
-            delta_bytes: if row.is_delta() { row.record_bytes } else { 0 },
-            whole: Series::of(row, whole),
-            renewals: Series::of(row, row.is_renewal().then_some(row.time)),
+            max_leases: size_record.leases,
+            largest_bytes: size_record.record_bytes,
+            naive_bytes: size_record.naive_bytes,
+            bookkeeping_bytes: size_record.bookkeeping_bytes,
+            delta_bytes: if size_record.is_delta() {
+                size_record.record_bytes
+            } else {
+                0
+            },
+            whole: Series::of(size_record, whole),
+            renewals: Series::of(
+                size_record,
+                size_record.is_renewal().then_some(size_record.time),
+            ),
             longest_renewal_gap: Duration::ZERO,
-            purposes: split_by_purpose(row),
-            whole_by_format: match row.whole_format() {
+            purposes: split_by_purpose(size_record),
+            whole_by_format: match size_record.whole_format() {
                 None => [0, 0, 0],
                 Some(Format::Naive) => [1, 0, 0],
                 Some(Format::Columnar) => [0, 0, 1],
                 Some(_) => [0, 1, 0],
             },
-            formats: row
+            formats: size_record
                 .formats
                 .to_array()
-                .map(|figures| FormatSums::of(figures, row.naive_bytes)),
+                .map(|figures| FormatSums::of(figures, size_record.naive_bytes)),
         }
     }
 }
 
-/// A record with changes is split in proportion to their numbers. The renewal that comes with them
-/// is not counted.
-fn split_by_purpose(row: &SizeRecord) -> [u64; 4] {
-    let bytes = row.record_bytes;
-    match row.changed {
-        _ if row.is_snapshot => [0, bytes, 0, 0],
-        0 if row.is_renewal() || row.is_delta() => [bytes, 0, 0, 0],
+/// Divides the bytes of a batch among renewals, snapshots, changes of holders, and new or dropped
+/// tables. A delta or full batch that changes leases is split between the last two, in proportion
+/// to the numbers of changes, even if it also renews.
+fn split_by_purpose(size_record: &SizeRecord) -> [u64; 4] {
+    let bytes = size_record.record_bytes;
+    match size_record.changed {
+        _ if size_record.is_snapshot => [0, bytes, 0, 0],
+        0 if size_record.is_renewal() || size_record.is_delta() => [bytes, 0, 0, 0],
         0 => [0, bytes, 0, 0],
         changed => {
-            let share = u128::from(row.changed_for_tables.min(changed));
+            let share = u128::from(size_record.changed_for_tables.min(changed));
             let tables = (u128::from(bytes) * share / u128::from(changed)) as u64;
             [0, 0, bytes - tables, tables]
         }
@@ -169,11 +186,11 @@ fn split_by_purpose(row: &SizeRecord) -> [u64; 4] {
 }
 
 impl SizeSums {
-    /// Sums up rows in ascending order of time.
-    pub fn of(rows: &[SizeRecord]) -> Self {
+    /// Sums up size records in ascending order of time.
+    pub fn of(size_records: &[SizeRecord]) -> Self {
         let mut sums = Self::default();
-        for row in rows {
-            sums.append(&row.into());
+        for size_record in size_records {
+            sums.append(&size_record.into());
         }
         sums
     }
@@ -186,7 +203,7 @@ impl SizeSums {
         }
     }
 
-    /// Adds the rows that follow these.
+    /// Adds the sums of size records that are later than all those in `self`.
     pub fn append(&mut self, later: &Self) {
         self.is_incomplete |= later.is_incomplete;
         if self.batches == 0 {
@@ -230,12 +247,12 @@ impl SizeSums {
         }
     }
 
-    /// Time of the last row; zero without rows.
+    /// Time of the last size record; zero without size records.
     pub(crate) const fn last_time(&self) -> ClusterTime {
         self.last.time
     }
 
-    /// Size of all records, bytes.
+    /// Size of all snapshots and deltas, bytes.
     pub(crate) const fn record_bytes(&self) -> u64 {
         self.whole.bytes.saturating_add(self.delta_bytes)
     }
@@ -317,7 +334,8 @@ impl SizeSums {
             .chain(rest.map(|number| number as _))
     }
 
-    /// Returns the value of a stored bucket.
+    /// Encodes the sums as a bucket, the stored value that replaces the old size records of 10
+    /// minutes. The result has no checksum yet.
     pub fn encode(mut self) -> Vec<u8> {
         let mut flags = 0;
         if self.first_is_startup {
@@ -336,7 +354,7 @@ impl SizeSums {
         value
     }
 
-    /// Decodes the value of a stored bucket.
+    /// Decodes sums that [`encode`](Self::encode) has written.
     ///
     /// # Errors
     /// If the bytes are not valid, or the sums contradict each other.

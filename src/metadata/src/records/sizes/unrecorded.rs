@@ -7,11 +7,12 @@ use crate::records::request::BatchWrite;
 use crate::records::scenario::SCENARIO_PREFIX;
 use crate::records::sizes::row::SizeRecord;
 
-/// The bytes that a watch of all keys has delivered, minus the bytes that the size records among
-/// them account for.
+/// Counts the stored bytes that no size record includes yet: heartbeats, outage records, the
+/// cluster record, and packed or merged size records. The next size record reports them as
+/// bookkeeping.
 ///
-/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size record
-/// has them as bookkeeping. Each driver watches the writes of all drivers, so the count is right
+/// The count is all bytes that a watch of all keys has delivered, minus the bytes that the size
+/// records among them report. Each driver watches the writes of all drivers, so the count is right
 /// after a takeover or a lost acknowledgement too. The keys of a scenario don't count, because a
 /// real cluster would not write them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,12 +40,13 @@ impl UnrecordedBytes {
         {
             self.bytes += (entry.key.len() + entry.value.len()) as u64;
             if entry.key.starts_with(SIZE_PREFIX)
-                && let Ok(row) = SizeRecord::from_entry(entry)
+                && let Ok(size_record) = SizeRecord::from_entry(entry)
             {
-                recorded = row.stored_bytes.saturating_add(recorded);
+                recorded = size_record.stored_bytes.saturating_add(recorded);
             }
         }
-        // A row can include writes from before this watch began.
+        // A size record can include writes from before this watch began, so it can report more
+        // bytes than were counted.
         self.bytes = self.bytes.saturating_sub(recorded);
         self.revision = event.revision;
         event
@@ -53,8 +55,9 @@ impl UnrecordedBytes {
         (!event.changes.is_empty()).then_some(event)
     }
 
-    /// The bytes for the size record of this write. If the watch has not delivered the previous
-    /// batch yet, the row of that batch may include them already, so they are left to a later row.
+    /// The bytes to add to the size record of this write. Returns 0 if the watch has not delivered
+    /// the previous batch yet, because that batch's size record may include the counted bytes
+    /// already. Any rest goes into a later size record.
     pub const fn for_write(&self, write: &BatchWrite) -> u64 {
         if write.previous_revision <= self.revision {
             self.bytes

@@ -1,7 +1,12 @@
-//! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no
-//! working driver, store and replica for it, plus the budget of those faults.
+//! Checks that each outage has a reason, and ends in time. This is the invariant `served-in-time`.
 //!
-//! The check compares each time without a server with the allowances of the [`FaultModel`].
+//! A partition may lose its server only because of an injected fault, or as planned. It must then
+//! be served again within the budget, unless the faults leave it without a working driver, store or
+//! replica. The [`FaultModel`] supplies the *allowances*, which are the deadlines until which the
+//! faults permit outages to start and to last.
+//!
+//! The `Checker` calls [`AvailabilityCheck`] after each event for the outages that have just ended,
+//! and periodically for those that go on.
 
 mod group_outage;
 mod misplaced;
@@ -24,29 +29,35 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::transcript::format_clock;
 
-/// Time of all partitions between the first fault and the end of all faults.
+/// Shows how strictly a run has tested availability. If faults permit outages nearly all the time,
+/// `demanded` is much less than `total`, and passing the check means little. Both times are summed
+/// over all partitions, from the first fault until `heal` or the end of the run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct PartitionTime {
-    /// The whole time.
+    /// The time from the first fault until `heal` or the end of the run, multiplied by the number
+    /// of partitions.
     #[serde(rename = "total_ms", with = "as_millis")]
     pub total: Duration,
-    /// The part in which an interruption would have been a violation.
+    /// The part of `total` in which a partition was served, and no fault would have explained an
+    /// interruption.
     #[serde(rename = "demanded_ms", with = "as_millis")]
     pub demanded: Duration,
 }
 
-/// What the faults so far allow for an outage.
+/// For how long an outage may last, given the faults so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OutageBudget {
-    /// No fault explains its start.
+    /// The outage should not have started, because no fault explains it.
     Unexplained,
-    /// It must end by this time.
+    /// The outage must end by this time. A further fault can move the deadline.
     Until(ClusterTime),
-    /// Its deadline has passed, but the faults leave no working driver, store and replica.
+    /// The deadline has passed, but the outage may go on, because the partition lacks a working
+    /// driver, store or replica.
     Suspended,
 }
 
-/// Checks the invariant `served-in-time`.
+/// Checks the invariant `served-in-time`: an injected fault must explain each interruption, and
+/// each outage must end within its budget.
 #[derive(Debug, Default)]
 pub(crate) struct AvailabilityCheck {
     pub partition_time: PartitionTime,
@@ -55,8 +66,10 @@ pub(crate) struct AvailabilityCheck {
     /// The outages that the current event has ended.
     ended: Vec<GroupOutage>,
     has_timed_requests: bool,
-    /// The highest rate at which a wall clock has run fast. A node can't distinguish that from
-    /// many short freezes.
+    /// The highest rate at which the fault `drift-clock` has made a wall clock run fast, in parts
+    /// per million. To a node, such a clock looks as if its machine were often frozen for a
+    /// moment. It adds that time to its estimate of the driver's clock, and so stops serving a
+    /// little before its lease expires.
     drift_ppm: u64,
 }
 
@@ -96,7 +109,9 @@ impl AvailabilityCheck {
         self.check_outages(cluster, model, ended.into_iter())
     }
 
-    /// Checks the outages that still last. Call it at the periodic event.
+    /// Checks the outages of the partitions that are still unserved. Call it at each periodic
+    /// `Event::SafeTime`, because it also adds the interval between two such events to
+    /// `partition_time`.
     pub(crate) fn check_lasting(
         &mut self,
         cluster: &Cluster,
@@ -139,14 +154,18 @@ impl AvailabilityCheck {
     ) -> CheckResult {
         let GroupOutage { group, since, .. } = outage;
         let now = cluster.now();
+        // A fault such as a slow link can interrupt a partition briefly at each renewal. The budget
+        // then counts from the first of these outages. Otherwise each one would be short enough,
+        // and a driver that never moves the lease to a better node would pass the check.
         let first = if outage.is_interruption() && has_partial_faults {
             self.repeated
                 .merge(group, since, now, model.lease_interval() / 2)
         } else {
             since
         };
-        // Finding the replicas is slow, and most outages are within their budget without the faults
-        // of those.
+        // This early return only saves time. `budget` would accept the outage too, but it has to
+        // look up the partition's replicas, which is slow. Their faults can only extend the
+        // deadline, and most outages are in time without that.
         if self.is_explained(model, outage)
             && now <= self.deadline(model, outage, first, has_partial_faults, &[])
         {
@@ -172,7 +191,8 @@ impl AvailabilityCheck {
         check_failed(Invariant::ServedInTime, Some(group), what, why)
     }
 
-    /// The budget of an outage that lasts, or has just ended.
+    /// Decides for how long an outage may last. The outage must still be going on, or must have
+    /// ended with the current event.
     pub(crate) fn budget(
         &self,
         cluster: &Cluster,
@@ -180,6 +200,8 @@ impl AvailabilityCheck {
         outage: GroupOutage,
     ) -> OutageBudget {
         let replicas = replicas_of(cluster, outage.group);
+        // If the last server has no replica of the partition any more, the driver had to end its
+        // lease, so the interruption needs no fault.
         if !self.is_explained(model, outage)
             && outage.server().is_some_and(|node| replicas.contains(&node))
         {
@@ -199,6 +221,9 @@ impl AvailabilityCheck {
         }
     }
 
+    /// Whether an outage was allowed to start. That is the case for a planned move, for a partition
+    /// that waits for its first lease, if the holder had lost its replica, and if a fault of the
+    /// holder or of the whole cluster permitted interruptions at that time.
     fn is_explained(&self, model: &FaultModel, outage: GroupOutage) -> bool {
         let of_server = outage.server().map_or(ClusterTime::ZERO, |node| {
             model.allowances.of_node(node).interrupts_until
@@ -208,8 +233,9 @@ impl AvailabilityCheck {
             || outage.since <= of_server.max(model.allowances.cluster.interrupts_until)
     }
 
-    /// The end of the budget of an outage that counts from `first`. The fault of any of `replicas`
-    /// may delay the next lease.
+    /// The time by which an outage must end. `first` is its start, or the start of the series of
+    /// outages to which it belongs. Faults of the cluster, of the last server, and of the nodes in
+    /// `replicas` extend the deadline, because each of them can delay the next lease.
     fn deadline(
         &self,
         model: &FaultModel,
@@ -228,7 +254,8 @@ impl AvailabilityCheck {
             )
     }
 
-    /// For how long an outage may last without any allowance.
+    /// For how long an outage may last even if no fault has set a later deadline. Normally this is
+    /// the time for a handover, or for a grant if the partition is new.
     fn own_budget(
         &self,
         model: &FaultModel,
@@ -236,13 +263,21 @@ impl AvailabilityCheck {
         has_partial_faults: bool,
     ) -> Duration {
         if has_partial_faults || !model.budgets.is_latency_steady {
+            // With a lossy link or a widely varying latency, any message can be late and a takeover
+            // can happen at any moment, even in the middle of a handover.
             model.budgets.slow_recovery
         } else if outage.last_server.is_none() {
             model.budgets.grant
         } else {
-            // A node whose wall clock runs fast stops serving a little earlier.
+            // If the old holder's wall clock runs fast, it stops serving a little early, so the
+            // partition is unserved for longer. The clock's error builds up until the node corrects
+            // its time from the driver's, and `drifting` is the longest time for that. See the
+            // scenario `fast-wall-clock`.
             let mut drifting = 2 * model.budgets.clock_step;
-            // The deadline of a timed request does not follow a cluster time that runs fast.
+            // With the operation `timed-requests`, clients get guards whose deadlines are up to a
+            // lease interval ahead, and the next holder must wait for these deadlines. So the error
+            // of a fast clock can build up for one more lease interval.
+            // The test `timed_requests_hardly_delay_a_handover` reaches this.
             if self.has_timed_requests {
                 drifting += model.lease_interval();
             }
@@ -252,28 +287,29 @@ impl AvailabilityCheck {
     }
 }
 
-/// Number of groups that are served, and that no fault may interrupt now.
+/// The number of partitions that are being served, and that no fault is allowed to interrupt now.
 fn demanded_groups(cluster: &Cluster, model: &FaultModel) -> u64 {
     let now = cluster.now();
     if now <= model.allowances.cluster.interrupts_until {
         return 0;
     }
-    let mut excused = cluster.unserved_count();
+    let mut exempt = cluster.unserved_count();
     for (allowance, node) in model.allowances.nodes.iter().zip(cluster.nodes()) {
         if now <= allowance.interrupts_until
             && !node.is_paused()
             && let Some((replica, time)) = node.replica(now)
         {
-            excused += replica.served_rows(time).count();
+            exempt += replica.served_rows(time).count();
         }
     }
-    cluster.group_count().saturating_sub(excused as u64)
+    cluster.group_count().saturating_sub(exempt as u64)
 }
 
-/// Whether the faults leave a working driver, store and replica for a group with these replicas.
+/// Whether the cluster must be able to serve a partition whose replicas are on these nodes, in
+/// spite of the faults that are in effect.
 fn can_serve(cluster: &Cluster, model: &FaultModel, replicas: &[usize]) -> bool {
-    // Ignite's driver offers leases to any node in the topology, also to one that it does not
-    // reach.
+    // Ignite's driver offers leases to any node that is up, even to one that it can't reach. So in
+    // the model `ignite-3`, the cluster need not recover while a fault such as a cut link lasts.
     let avoids_faulty_nodes = cluster.scenario().rules().tracks_node_health;
     (avoids_faulty_nodes || !model.faults.has_partial_faults())
         && !model.faults.driver(model.active).is_watch_late

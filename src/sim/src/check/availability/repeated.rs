@@ -1,4 +1,8 @@
-//! [`RepeatedOutages`]: joins the outages of a group that follow each other closely.
+//! Joins the outages of a partition that follow each other closely.
+//!
+//! If a slow link makes each renewal a little too late, the partition is interrupted briefly at
+//! every renewal. Each of these outages would be within its budget, although the driver ought to
+//! move the lease to another node. So `AvailabilityCheck` counts them as one long outage.
 
 use std::time::Duration;
 
@@ -6,7 +10,8 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::ClusterTime;
 
-/// Successive outages of one group that count as one.
+/// A series of outages of one partition that follow each other so closely that they share one
+/// budget.
 #[derive(Clone, Copy, Debug, Default)]
 struct RepeatedOutage {
     /// The start of the first outage.
@@ -15,32 +20,34 @@ struct RepeatedOutage {
     to: ClusterTime,
 }
 
-/// While a partial fault lasts, the outages of a group at successive renewals count as one.
+/// The latest series of outages of each partition. While a fault such as a slow link lasts,
+/// interruptions at successive renewals count as one outage.
 #[derive(Debug, Default)]
 pub(super) struct RepeatedOutages {
     groups: GroupMap<RepeatedOutage>,
 }
 
 impl RepeatedOutages {
-    /// Joins an outage with the previous one of its group, if less than `max_gap` lies between
-    /// them. Returns the start of the first one.
+    /// Adds the outage from `since` until `now` to the partition's series, and returns the start of
+    /// that series. A new series begins if the partition was served for at least `min_served`
+    /// before this outage.
     pub(super) fn merge(
         &mut self,
         group: GroupId,
         since: ClusterTime,
         now: ClusterTime,
-        max_gap: Duration,
+        min_served: Duration,
     ) -> ClusterTime {
         let repeated = self.groups.get_or_default(group);
-        if since >= repeated.to + max_gap {
+        if since >= repeated.to + min_served {
             repeated.from = since;
         }
         repeated.to = now;
         repeated.from
     }
 
-    /// The time from which an outage counts: its own start, unless it was merged with earlier
-    /// outages.
+    /// The time from which the budget of an outage counts. This is its own start, `since`, unless
+    /// `merge` has joined it with earlier outages.
     pub(super) fn first_start(&self, group: GroupId, since: ClusterTime) -> ClusterTime {
         match self.groups.get(&group) {
             Some(repeated) if repeated.to >= since => repeated.from,

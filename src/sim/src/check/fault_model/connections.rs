@@ -1,4 +1,8 @@
-//! [`BrokenConnections`]: connections can stay broken after their links work again.
+//! Remembers that connections can stay broken after a network fault has ended.
+//!
+//! A node only finds out by a time-out that its connection to a driver is dead. Until then, the
+//! cluster behaves as if the link were still cut, so `FaultModel` must still accept takeovers and
+//! outages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,13 +11,16 @@ use leasehold_format::model::time::ClusterTime;
 
 use crate::check::allowances::prolong_if_open;
 
-/// The connections between nodes and drivers that faults of links may have broken.
+/// The connections between nodes and drivers that a network fault may have broken, and that may not
+/// have timed out yet.
 #[derive(Debug, Default)]
 pub(super) struct BrokenConnections {
-    /// Until this time, a takeover may be due to a connection that the fault of a link has broken.
+    /// By this time, all running nodes must have replaced their broken connections. Until then,
+    /// the checker accepts a takeover, because the active driver can seem to be cut off from the
+    /// nodes.
     reconnected_at: ClusterTime,
-    /// The paused nodes that may have a broken connection. Its time-out starts only when the node
-    /// continues.
+    /// The indexes of the paused nodes that may have a broken connection. The time-out of such a
+    /// connection starts only when its node continues.
     paused: BTreeSet<usize>,
 }
 
@@ -27,17 +34,19 @@ impl BrokenConnections {
         self.reconnected_at = deadline;
     }
 
-    /// Gives the nodes that are still reconnecting the budget of longer timings.
+    /// Gives the nodes at least `budget` from now to reconnect, unless their time is already over.
+    /// Call it when the timings change, because the time-outs may have become longer.
     pub(super) fn prolong(&mut self, now: ClusterTime, budget: Duration) {
         prolong_if_open(&mut self.reconnected_at, now, budget);
     }
 
-    /// Records that a link of a paused node has changed.
+    /// Records that a network fault has started or ended on a link of a paused node.
     pub(super) fn add_paused(&mut self, node: usize) {
         self.paused.insert(node);
     }
 
-    /// Forgets the pause of a node that runs. Returns whether the node may have to reconnect.
+    /// Returns whether a running node may have to reconnect, because one of its links had a fault
+    /// while it was paused. Returns true only once for each pause.
     pub(super) fn take_paused(&mut self, node: usize) -> bool {
         self.paused.remove(&node)
     }

@@ -1,4 +1,7 @@
-//! [`RecentDelays`]: the injected delays that the budgets must include.
+//! Remembers the delays that faults add to the store and to the network.
+//!
+//! The budgets grow with these delays. They must not shrink at the moment when the fault ends,
+//! because requests that were sent during the fault still arrive late.
 
 use std::time::Duration;
 
@@ -6,7 +9,7 @@ use leasehold_format::model::time::ClusterTime;
 
 use crate::check::faults::Faults;
 
-/// What faults add to a request of the store, and to a message on a link.
+/// The delays that faults add to each request to the store, and to each message on a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Delays {
     pub store: Duration,
@@ -18,13 +21,14 @@ pub(super) struct Delays {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentDelays {
     longest: Delays,
-    /// The budgets include these delays until this time.
+    /// Until this time, the budgets must include the delays in `longest`.
     until: ClusterTime,
 }
 
 impl RecentDelays {
-    /// Includes the delays of the present faults. `request` is the time of a round trip to the
-    /// store under these faults.
+    /// Records the delays that the present faults add. They stay in effect for `2 * request` from
+    /// now, so that delayed requests have time to arrive. `request` is the time of a round trip to
+    /// the store under these faults.
     pub(super) fn update(&mut self, now: ClusterTime, faults: &Faults, request: Duration) {
         if now > self.until {
             self.longest = Delays::default();
@@ -36,7 +40,8 @@ impl RecentDelays {
         }
     }
 
-    /// The longest delays of requests that may still be on their way.
+    /// The longest delays of the requests that may still be on their way. `None` if all delayed
+    /// requests must have arrived.
     pub(super) fn at(&self, now: ClusterTime) -> Option<Delays> {
         (now <= self.until).then_some(self.longest)
     }

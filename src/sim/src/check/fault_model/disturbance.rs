@@ -1,15 +1,21 @@
-//! [`Disturbance`]: until when faults may have affected a part of the cluster.
+//! Remembers until when faults may have affected one part of the cluster.
+//!
+//! `FaultModel` has one [`Disturbance`] for the active driver's access to the store, and one for
+//! the reports of the nodes. Checks of what a driver records or counts are strict only after these
+//! have ended.
 
 use leasehold_format::model::time::ClusterTime;
 
-/// The combined effect of all faults so far on one part of the cluster.
+/// The time until which the faults so far may affect one part of the cluster, such as the reports
+/// of the nodes.
 #[derive(Debug, Default)]
 pub(super) struct Disturbance {
     end: ClusterTime,
 }
 
 impl Disturbance {
-    /// The time at which the last effect ends. It can be in the future.
+    /// The time after which no fault so far has an effect. It can be in the future, because an
+    /// effect can outlast its fault.
     pub(super) fn end(&self) -> ClusterTime {
         self.end
     }

@@ -1,20 +1,30 @@
-//! [`GenerationWait`]: for how long a restored cluster may still wait for the leases of its earlier
-//! generation.
+//! Follows the wait with which a new generation of the cluster begins.
+//!
+//! After `recreate-cluster`, nodes may still hold leases of the earlier generation, and those can
+//! be longer than the new leases. The driver grants nothing until they have expired. It stores its
+//! progress in the cluster record, so that the next driver only waits for the rest.
+//! [`GenerationWait`] does the same calculation for `FaultModel`, which accepts unserved partitions
+//! until the wait is over.
 
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
 
-/// The part of the wait for an earlier generation that exceeds the usual wait for lost leases.
+/// Counts down the time for which the drivers of a new generation are allowed to grant nothing,
+/// because leases of the earlier generation can still be valid. The countdown is one lease interval
+/// shorter than that wait, because the budgets already allow one lease interval at the start of
+/// each term.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GenerationWait {
     total: Duration,
-    /// The time that is left. It decreases while a driver is active.
+    /// How much longer the drivers are allowed to wait for the earlier generation's leases to
+    /// expire. It only decreases while a driver is active.
     left: Duration,
-    /// The time that was left when the active driver could last store its progress. The next
-    /// driver continues from there.
+    /// The value of `left` at the last moment when the active driver could store its progress.
+    /// After a takeover, the next driver continues from there.
     stored_left: Duration,
-    /// Since when the same driver has been able to store its progress.
+    /// Since when the active driver has been able to use the store without interruption, and so to
+    /// store for how long it has already waited for the earlier generation's leases.
     storable_since: ClusterTime,
 }
 
@@ -36,7 +46,8 @@ impl GenerationWait {
         self.storable_since
     }
 
-    /// Counts time in which a driver was active.
+    /// Counts `elapsed` as time that the drivers have waited for the earlier generation's leases.
+    /// Call it only for time in which a driver was active.
     pub(super) fn advance(&mut self, elapsed: Duration) {
         self.left = self.left.saturating_sub(elapsed);
     }
@@ -49,13 +60,16 @@ impl GenerationWait {
         self.storable_since = now;
     }
 
-    /// Continues from the stored progress, as a driver does when it becomes active.
+    /// Sets the countdown back to the last value that a driver could store. A driver that becomes
+    /// active continues from that value, because it can't know how much longer its predecessor has
+    /// waited.
     pub(super) fn on_driver_active(&mut self, now: ClusterTime) {
         self.left = self.stored_left;
         self.storable_since = now;
     }
 
-    /// Discards all progress, including the stored one.
+    /// Starts the countdown from the beginning. Call it when the store may have lost the value that
+    /// says for how long the drivers have already waited.
     pub(super) fn restart(&mut self, now: ClusterTime) {
         *self = Self::new(now, self.total);
     }

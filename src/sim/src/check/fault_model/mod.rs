@@ -1,14 +1,20 @@
-//! [`FaultModel`]: follows the injected faults, and computes which outages they explain.
+//! Follows the injected faults, and works out which outages they explain.
 //!
-//! The model has two steps:
+//! The `Checker` passes each event of the simulation to the [`FaultModel`], which works in two
+//! steps:
 //!
 //! 1. It turns each start and end of an injected fault into a [`FaultEvent`]. What a process does
-//!    or believes is no event.
+//!    or believes is never such an event, so a bug can't justify its own outage.
 //! 2. The table in `fault_table.rs` gives that event a budget, and says whether it may
 //!    **interrupt** a served partition or only **delay** one that is waiting for a lease anyway.
-//!    This opens an allowance, of one node or of the whole cluster.
+//!    The result is an *allowance*: the deadlines until which outages may start and last, for the
+//!    partitions of one node or for the whole cluster.
 //!
-//! The checks compare what the cluster does with the allowances.
+//! The model reports no violations itself. The availability check compares the outages with the
+//! allowances, and other checks ask the model how strict they may be. They use two further terms.
+//! The cluster is *quiet* when all allowances have ended, and no running process has a fault. The
+//! active driver is *undisturbed* while it stays active, and reaches the store and all running
+//! nodes.
 
 mod connections;
 mod delays;
@@ -45,36 +51,42 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::FaultKind;
 
-/// The faults that are in effect, and the effects of earlier faults that outlast them.
+/// The checker's knowledge of the injected faults: which ones are in effect now, and until when
+/// earlier ones can still explain outages or takeovers.
 #[derive(Debug, Default)]
 pub(crate) struct FaultModel {
-    /// The faults that are in effect.
+    /// The faults that were in effect at the last call of `update_faults`.
     pub faults: Faults,
     /// The budgets for the present timings and delays.
     pub budgets: Budgets,
-    /// The longest timings that may be in force.
+    /// The longest timings that any process may still be using. After `scale-timings` has
+    /// shortened the timings, this field keeps the old values until all leases and time-outs with
+    /// those values have ended.
     pub timings: Timings,
-    /// Index of the driver that has last written to the store. The others count as standbys.
+    /// Index of the driver whose write the store has accepted last. The model treats all other
+    /// drivers as standbys, even if they consider themselves active.
     pub active: usize,
-    /// Whether any fault was injected.
+    /// Whether any fault has been injected since the start of the run, even if it has ended.
     pub has_faults: bool,
     pub allowances: Allowances,
-    /// Whether the driver `active` runs and has the active role.
+    /// Whether the driver with the index `active` is running, and considers itself active.
     is_active_working: bool,
     /// Whether the current event may have started or ended a fault.
     may_faults_have_changed: bool,
     /// `None` until an operation changes the timings.
     scale: Option<Scale>,
     delays: RecentDelays,
-    /// Number of dropped acknowledgements that have got their allowance.
+    /// The store's count of the writes whose request or reply the fault `drop-ack` has dropped, as
+    /// of the last event. If the count grows, a driver has to repeat a write.
     dropped_acks: u64,
     connections: BrokenConnections,
-    /// A fault may have kept the active driver from using the store, or another driver was active.
+    /// Until when a fault may have kept the active driver from using the store. A takeover counts
+    /// as such a fault.
     driver_disturbance: Disturbance,
-    /// A fault may have kept the reports of a running node from the active driver, or made their
-    /// times wrong.
+    /// Until when a fault may have kept the reports of a running node from reaching the active
+    /// driver, or may have made the times in them wrong.
     report_disturbance: Disturbance,
-    /// `None` until the cluster is brought back in a new generation.
+    /// `None` until the operation `recreate-cluster` begins a new generation.
     generation_wait: Option<GenerationWait>,
 }
 
@@ -91,9 +103,12 @@ impl FaultModel {
         }
     }
 
-    /// Since when no fault explains anything, apart from processes that are down. The time can be
-    /// in the future. `None` while a partial fault lasts, or if the latency varies so much that
-    /// heartbeats can be missed at any time.
+    /// The time from which the cluster must have recovered from all faults so far, so that no
+    /// further outage or takeover has a reason. Crashed processes may still be down. The time can
+    /// be in the future.
+    ///
+    /// `None` while a running process is disturbed, for example by a lossy link, or if the latency
+    /// varies so much that a standby can miss heartbeats at any time.
     pub(crate) fn quiet_since(&self) -> Option<ClusterTime> {
         if self.faults.has_partial_faults() || !self.budgets.is_latency_steady {
             return None;
@@ -101,8 +116,10 @@ impl FaultModel {
         Some(self.allowances.end())
     }
 
-    /// Since when the same driver has been active, and has reached the store and all running nodes.
-    /// Nodes may have stopped and started meanwhile. `None` while that is not so.
+    /// Since when the same driver has been active without interruption, and has been able to reach
+    /// the store and all running nodes. Nodes that stop or start don't reset this time. `None`
+    /// while no driver is active, or a fault keeps it from reaching the store or a node. The time
+    /// can be in the future, because the effects of a fault outlast it.
     pub(crate) fn undisturbed_since(&self) -> Option<ClusterTime> {
         if self.is_driver_disturbed() || self.are_reports_disturbed() {
             return None;
@@ -114,46 +131,53 @@ impl FaultModel {
         )
     }
 
-    /// Whether the driver has been [undisturbed](Self::undisturbed_since) since the last renewal
-    /// before a time.
+    /// Whether one driver has stayed active and has reached the store and all running nodes, from
+    /// about one lease interval before `at` until now. The driver then knows everything about the
+    /// leases that were valid at `at`.
     pub(crate) fn was_undisturbed(&self, at: ClusterTime) -> bool {
         self.undisturbed_since()
             .is_some_and(|since| since + self.budgets.last_expiry < at)
     }
 
-    /// Whether the reports of all running nodes have reached the active driver since the last
-    /// renewal before a time.
+    /// Whether the reports of all running nodes have reached the active driver, from about one
+    /// lease interval before `at` until now.
     pub(crate) fn were_reports_reliable(&self, at: ClusterTime) -> bool {
         !self.are_reports_disturbed()
             && self.report_disturbance.end() + self.budgets.last_expiry < at
     }
 
-    /// Since when the same driver has been active, and has reached the store. `None` while that is
-    /// not so.
+    /// Since when the same driver has been active without interruption and has been able to use the
+    /// store, whether or not it reaches the nodes. `None` while there is no such driver. The time
+    /// can be in the future, because the effects of a fault outlast it.
     pub(crate) fn driver_undisturbed_since(&self) -> Option<ClusterTime> {
         (!self.is_driver_disturbed()).then_some(self.driver_disturbance.end())
     }
 
-    /// Since when the active driver must have stored the progress of its wait for an earlier
-    /// generation.
+    /// The driver of a new generation first waits until the leases of the earlier generation have
+    /// expired, and regularly stores the remaining time in the cluster record. Returns since when
+    /// no fault has kept the active driver from storing that time, or `None` if no new generation
+    /// has begun.
     pub(crate) fn generation_wait_since(&self) -> Option<ClusterTime> {
-        // Requests without a reply are repeated after half a lease interval at the latest.
+        // The last fault can have lost a request to the store, and the driver only repeats that
+        // request after up to half a lease interval.
         Some(self.generation_wait?.storable_since() + self.lease_interval() / 2)
     }
 
-    /// The time in which a change of the cluster record must be stored: a driver reads and writes
-    /// it, after an earlier change.
+    /// The time within which a driver must store a change of the cluster record that is due. The
+    /// driver may have to finish an earlier change first, and each change takes a tick, a read and
+    /// a write.
     pub(crate) fn record_write_time(&self) -> Duration {
         2 * self.timings.tick + 4 * self.budgets.request
     }
 
-    /// Whether the current event may have started or ended a fault.
+    /// Whether the current event may have started or ended a fault. Call it before `after_step`,
+    /// which resets the flag.
     pub(crate) fn may_faults_have_changed(&self) -> bool {
         self.may_faults_have_changed
     }
 
-    /// Whether the node with this index works with the active driver, and is a member that is not
-    /// draining.
+    /// Whether the active driver could give a new lease to the node with this index. The node must
+    /// have no fault, and must be a member that is not draining.
     pub(crate) fn can_take_leases(&self, cluster: &Cluster, index: usize) -> bool {
         let (Some(faults), Some(node)) = (self.faults.nodes.get(index), cluster.nodes().get(index))
         else {
@@ -170,8 +194,8 @@ impl FaultModel {
             || self.faults.driver(self.active) != DriverFaults::default()
     }
 
-    /// Whether a fault lasts that can keep the reports of a running node from a driver, or make
-    /// their times wrong.
+    /// Whether a fault is in effect that can keep the reports of a running node from reaching a
+    /// driver, or can make the timestamps in these reports wrong.
     pub(crate) fn are_reports_disturbed(&self) -> bool {
         self.faults.nodes.iter().any(|node| {
             !node.links.is_empty()
@@ -180,10 +204,13 @@ impl FaultModel {
         })
     }
 
-    /// Records the disturbances that last, or have lasted until now.
+    /// Extends `driver_disturbance` while a fault keeps the active driver from using the store, and
+    /// `report_disturbance` while a fault disturbs the nodes' reports. Each is extended by the time
+    /// that the cluster needs to get back to normal if the fault ends now.
     fn record_disturbances(&mut self, now: ClusterTime) {
         if self.is_driver_disturbed() {
-            // Requests without a reply are repeated after half a lease interval at the latest.
+            // If the fault has lost a request to the store, the driver repeats it within half a
+            // lease interval, and then needs a round trip for the reply.
             let until = now + self.lease_interval() / 2 + self.budgets.request;
             self.driver_disturbance.extend(until);
         }
@@ -192,7 +219,9 @@ impl FaultModel {
         }
     }
 
-    /// Lets the wait for an earlier generation delay all partitions. Call it at the periodic event.
+    /// Permits all partitions to stay unserved while the driver of a new generation waits for the
+    /// leases of the earlier one. Call it at each periodic `Event::SafeTime`, because each call
+    /// counts one such period of the wait.
     pub(crate) fn allow_generation_wait(&mut self, cluster: &Cluster) {
         let can_store = !self.is_driver_disturbed();
         let Some(wait) = &mut self.generation_wait else {
@@ -213,14 +242,19 @@ impl FaultModel {
         }
     }
 
-    /// Handles the start of a new generation, which has the first timings. Only its wait and the
-    /// nodes that are still cut off have to do with the longer ones.
+    /// Handles the start of a new generation, in which the cluster has its initial timings again.
+    /// If the earlier generation had longer timings, its leases and connections outlast the new
+    /// budgets, so this function allows the extra time for them.
     fn on_new_generation(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let longest = cluster.longest_lease();
         self.allowances
             .cluster
             .extend(now + self.budgets.last_expiry, Effect::Interrupts);
+        // A node that is cut off does not learn of the new generation, so it detects its broken
+        // connection only after the earlier generation's time-out, which can be longer. Its
+        // deadline for reconnecting is therefore set here, while `budgets` still has the old
+        // timings. See the scenario `new-generation-unknown-node`.
         if self.faults.has_partial_faults() || self.connections.may_be_broken(now) {
             self.allowances
                 .cluster
@@ -231,20 +265,28 @@ impl FaultModel {
             *scale = Scale::new(now, 100);
         }
         self.update_budgets(cluster);
-        // The earlier maximum skew is not known, and can be a quarter of the lease interval.
+        // The new driver waits for the longest lease interval of the earlier generation, plus a
+        // quarter of that interval in place of the earlier maximum skew, which it does not know.
+        // One new lease interval is subtracted, because the usual budgets already allow that much
+        // waiting.
         let total = (longest + longest / 4).saturating_sub(self.lease_interval());
         self.generation_wait = Some(GenerationWait::new(now, total));
     }
 
-    // Step 1: from the events of the simulation to fault events.
+    // The following methods find the starts and ends of faults in the events of the simulation, and
+    // turn them into `FaultEvent`s.
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        // An equal fault may have ended since the last comparison. The new one would then look like
-        // no change.
+        // Some faults simply run out, and no event marks their end. So the model looks at the
+        // faults before each operation. Otherwise, if the operation starts the same fault again,
+        // the model would see no change, and would give the new fault no budget. See the scenario
+        // `fault-begins-again`.
         if self.has_faults && matches!(event, Event::Operation(_)) {
             self.update_faults(cluster);
         }
-        // The command that changes the timings can fail, arrive late, or be lost with the store.
+        // The operation `scale-timings` sends a command to change the settings, but that command
+        // can fail, arrive late, or be erased by a restore. So the model regularly adopts the
+        // timings that the drivers really have.
         if matches!(event, Event::SafeTime)
             && let Some(scale) = self.scale
             && scale.percent() != recorded_percent(cluster)
@@ -252,7 +294,8 @@ impl FaultModel {
             self.on_scale(cluster, recorded_percent(cluster));
         }
         self.may_faults_have_changed |= match event {
-            // Some faults end without an event, and a clock can drift beyond the skew.
+            // Some faults end without an event, and a clock can slowly drift beyond the maximum
+            // skew. Only this periodic event reveals such changes.
             Event::SafeTime => {
                 self.has_faults
                     || self.faults.has_old_release
@@ -269,8 +312,12 @@ impl FaultModel {
         };
     }
 
-    /// Handles a request that arrives at the store.
+    /// Looks at a request that arrives at the store. If the fault `corrupt-reads` is going to
+    /// corrupt the reply, the driver gets a budget for recovering from that.
     pub(crate) fn on_request(&mut self, cluster: &Cluster, call: &StoreCall) {
+        // A driver that gets a corrupted reply has to read again, and halts if all its reads are
+        // corrupted. See the tests `corrupted_reads_are_repeated_and_cost_no_lease` and
+        // `drivers_halt_and_overwrite_nothing_if_all_reads_are_corrupted`.
         if call.corruption_seed.is_some() && matches!(call.request, StoreRequest::Read) {
             let event = if call.driver == self.active {
                 FaultEvent::ActiveDriverImpaired
@@ -281,18 +328,26 @@ impl FaultModel {
         }
     }
 
-    /// Handles a write of a driver that the store has accepted.
+    /// Handles a write that the store has accepted from a driver. If the previous write came from
+    /// another driver, the model counts this as a takeover.
     pub(crate) fn on_driver_write(&mut self, cluster: &Cluster, driver: usize) {
         if driver == self.active {
             return;
         }
         self.active = driver;
         let now = cluster.now();
+        // The new driver lacks some of its predecessor's knowledge, such as the outages that were
+        // not stored yet, so the checks must be tolerant for a while. Clearing the flag for a
+        // moment makes `record_disturbances` treat the takeover like a fault of the driver.
         self.is_active_working = false;
         self.record_disturbances(now);
-        // After a restore, the store can accept the writes of an earlier driver again.
+        // A driver normally becomes active only after this write. But after a restore, the store
+        // can accept the writes of a replaced driver that still considers itself active, and no
+        // `DriverEvent::Active` follows.
         self.is_active_working = cluster.drivers()[driver].is_active();
-        // Broken connections can make a takeover necessary although the links work again.
+        // A takeover normally gets no budget of its own. It does get one if the new driver has a
+        // fault, or if the takeover may be due to connections that are still broken although their
+        // links work again. See the scenario `broken-connections`.
         let is_cut_off = |index: usize, _: &NodeFaults| {
             self.connections.may_be_broken(now) && now < self.allowances.of_node(index).delays_until
         };
@@ -324,8 +379,8 @@ impl FaultModel {
             ClusterEvent::DriverDown(driver) => {
                 self.is_active_working &= *driver != self.active;
                 self.may_faults_have_changed = true;
-                // A driver that has started again within the same event does not appear as down in
-                // `Faults`.
+                // If the driver has started again within the same event, `Faults` never shows it as
+                // down. The crash must then get its budget here.
                 let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
                 if is_running && *driver == self.active {
                     self.allow(now, None, FaultEvent::ActiveDriverHealthChanged);
@@ -337,7 +392,9 @@ impl FaultModel {
                 self.may_faults_have_changed = true;
                 self.allow_new_choice(now);
             }
-            // The next holder has to wait until the requests of this node have ended.
+            // Clients have started requests on this node that run until `end`. No other node can
+            // serve these partitions before then, so their next leases are allowed to be that late.
+            // See the test `a_running_request_delays_the_handover_until_the_skew_has_passed`.
             ClusterEvent::LongRequests(node, _, end) => {
                 if let Some(allowance) = self.allowances.nodes.get_mut(*node) {
                     allowance.extend(*end + self.budgets.grant, Effect::Delays);
@@ -347,7 +404,8 @@ impl FaultModel {
         }
     }
 
-    /// Handles the operations that [`Faults`] does not show, because they are over at once.
+    /// Handles operations that have no duration, such as a restore of the store. [`Faults`] only
+    /// shows faults that last, so these would otherwise get no budget.
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
@@ -357,11 +415,18 @@ impl FaultModel {
                 self.allow(now, None, FaultEvent::WritesLost);
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
+            // Another writer has stored a batch, so the driver's next write gets a conflict and has
+            // to be repeated. See the test `driver_adopts_the_batch_of_another_writer`.
             Action::ConcurrentWrite => self.allow_repeated_write(now),
-            // A renewal has to wait for the write of the denial.
+            // In the model `ignite-3`, the driver stores a denial in an extra write that renews no
+            // lease. The next renewal may have to wait for that write.
             Action::Resign if scenario.rules().writes_only_at_ticks => {
                 self.allow_repeated_write(now);
             }
+            // To a node, a jump of its wall clock looks as if its machine had been frozen, so it is
+            // allowed to stop serving until it has the driver's time again. Meanwhile, the
+            // timestamps in its reports can be wrong. See the test
+            // `clock_steps_within_the_skew_cost_no_lease`.
             Action::StepClock => {
                 self.report_disturbance
                     .extend(now + self.budgets.clock_step);
@@ -378,8 +443,10 @@ impl FaultModel {
         }
     }
 
-    /// Handles keys that were deleted or damaged. The epoch and the last size record are conditions
-    /// of the next write. No lease depends on older size records or on the record of outages.
+    /// Gives a budget to a fault that has deleted or damaged the values of these keys in the store.
+    /// The budget depends on what was lost: leases, a value that the next write of a batch depends
+    /// on, or a value that the driver can simply store again. Losing older size records or the
+    /// outage log affects no lease, so it gets no budget.
     pub(crate) fn on_values_lost(
         &mut self,
         now: ClusterTime,
@@ -389,6 +456,8 @@ impl FaultModel {
         if keys.iter().any(|key| is_batch_key(key)) {
             self.allow(now, None, FaultEvent::WritesLost);
         } else if keys.iter().any(|key| **key == *EPOCH_KEY) || has_last_size_record(store, keys)? {
+            // The next write of a batch is conditional on the epoch and on the last size record, so
+            // it fails and has to be repeated. See the scenario `deleted-epoch-taken-late-1`.
             self.allow_repeated_write(now);
         } else if keys
             .iter()
@@ -399,8 +468,9 @@ impl FaultModel {
         Ok(())
     }
 
-    /// Handles a change of the timings. It explains no outage, and only prolongs what faults
-    /// explain.
+    /// Handles a change of the timings to `percent` of their initial values. Such a change must not
+    /// cause an outage, so it gets no budget. But a recovery from earlier faults may take longer
+    /// with the new timings.
     fn on_scale(&mut self, cluster: &Cluster, percent: u32) {
         let now = cluster.now();
         match &mut self.scale {
@@ -412,20 +482,23 @@ impl FaultModel {
         self.connections.prolong(now, self.budgets.reconnect);
     }
 
-    /// Follows the faults that the current event has started or ended.
+    /// Gives budgets to the faults that the current event has started or ended. Call it after each
+    /// event.
     pub(crate) fn after_step(&mut self, cluster: &Cluster) {
         if mem::take(&mut self.may_faults_have_changed) {
             self.update_faults(cluster);
         }
         let dropped_acks = cluster.store_process().dropped_acks;
+        // The fault `drop-ack` has dropped a write or its reply, so the driver has to repeat that
+        // write. See the test `lost_acknowledgements_cost_no_lease`.
         if dropped_acks > self.dropped_acks {
             self.dropped_acks = dropped_acks;
             self.allow_repeated_write(cluster.now());
         }
     }
 
-    /// Opens the allowances of the faults that have started or ended, and extends those of the
-    /// faults that last.
+    /// Compares the present faults with those of the last call. Each fault that has started or
+    /// ended gets its budget, and faults that still prevent renewals get more time.
     pub(crate) fn update_faults(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         self.record_disturbances(now);
@@ -454,17 +527,21 @@ impl FaultModel {
         if has_changed && old.is_store_down {
             self.allow(now, None, FaultEvent::StoreOrDriversDown);
         } else if has_changed {
-            // If the store has just gone down, `allow_lasting_faults` allows the interruption.
+            // `LatencyChanged` only allows new leases to be late. If the store has just gone down,
+            // served partitions can lapse too, which `allow_lasting_faults` permits.
             self.allow(now, None, FaultEvent::LatencyChanged);
         }
     }
 
-    /// `was_quiet` is true if no other fault is in effect, and the cluster has recovered from all
-    /// earlier ones.
+    /// Gives a budget to each driver whose faults differ from those in `old`. `was_quiet` is true
+    /// if the cluster has recovered from all earlier faults, and no running process is disturbed.
     fn on_drivers_changed(&mut self, cluster: &Cluster, old: &Faults, was_quiet: bool) {
         let now = cluster.now();
         let has_standby = self.faults.drivers.contains(&DriverFaults::default());
         let can_replace_in_time = was_quiet && has_standby && self.budgets.can_renew_in_takeover;
+        // The wall clock of a driver was set forwards. That driver must assume that it was frozen,
+        // and that another driver has taken over meanwhile, so its new leases are allowed to be
+        // late. The test `each_excluded_combination_of_faults_is_named` reaches this.
         if self.faults.driver_clock_errors > old.driver_clock_errors && old.drivers.len() > 1 {
             self.allow(now, None, FaultEvent::DriverClockJumped);
         }
@@ -476,6 +553,8 @@ impl FaultModel {
             let is_active_hit = index == self.active && before.health != driver.health;
             let event = match (is_active_hit, driver.health) {
                 (true, Blocked) => FaultEvent::ActiveDriverImpaired,
+                // In a healthy cluster, a standby must take over before any lease lapses. See the
+                // scenario `takeover-costs-nothing`.
                 (true, Down) if can_replace_in_time && !has_late_heartbeats(cluster, index) => {
                     FaultEvent::ActiveDriverReplaceable
                 }
@@ -485,13 +564,15 @@ impl FaultModel {
             };
             self.allow(now, None, event);
             if is_active_hit {
-                self.allowances.takeover_until = now + self.lease_interval();
+                self.allowances.margin_used_until = now + self.lease_interval();
             }
         }
     }
 
     fn on_nodes_changed(&mut self, now: ClusterTime, old: &Faults) {
-        // Until a node is added, it counts as one that has left.
+        // A node that has just been added to the cluster has no entry in `old`. It is compared with
+        // `not_added` instead, so that it gets the same budget as a node that returns after a
+        // planned stop.
         let not_added = NodeFaults {
             is_leaving: true,
             ..NodeFaults::default()
@@ -499,11 +580,17 @@ impl FaultModel {
         let was_any_up = old.nodes.iter().any(|node| node.works_with(self.active));
         for (index, new) in self.faults.nodes.clone().iter().enumerate() {
             let old = old.nodes.get(index).unwrap_or(&not_added);
+            // A paused node can't notice that a network fault has broken its connection. The
+            // time-out starts only when the node continues, which can be long after the fault. See
+            // the scenario `connection-broken-during-pause`.
             let must_reconnect = !new.is_paused && self.connections.take_paused(index);
             if old == new {
                 continue;
             }
             let event = node_event(old, new, self.active, must_reconnect, was_any_up);
+            // To a node, a jump of its wall clock looks as if its machine had been frozen, so it is
+            // allowed to stop serving until it has the driver's time again. See the test
+            // `step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval`.
             if event == FaultEvent::NodeClockChanged {
                 self.report_disturbance
                     .extend(now + self.budgets.clock_step);
@@ -516,6 +603,8 @@ impl FaultModel {
             if have_links_changed || must_reconnect {
                 self.connections.reconnect_by(now + self.budgets.reconnect);
             }
+            // The driver gets no reports from this node until it has reconnected. See the scenario
+            // `downtime-while-last-node-reconnects`.
             if must_reconnect {
                 self.report_disturbance.extend(now + self.budgets.reconnect);
             }
@@ -526,9 +615,11 @@ impl FaultModel {
                 || self.faults.has_partial_faults()
                 || now < self.allowances.cluster.delays_until
             {
-                // Any node can decide which driver is active, and how long that driver waits for
-                // lost leases. So all partitions may be delayed. This also applies during the first
-                // recovery, after the start of the cluster.
+                // A fault of a node normally delays only the partitions of which it has a replica.
+                // But during network faults, or while the cluster is starting or recovering, the
+                // new leases of all partitions are allowed to be late. One reachable node more or
+                // less can then cause a takeover, or change how long the driver waits for leases
+                // that the store may have lost.
                 self.allowances
                     .cluster
                     .extend(now + self.budgets.slow_recovery, Effect::Delays);
@@ -536,13 +627,18 @@ impl FaultModel {
         }
     }
 
-    // Step 2: from fault events to allowances.
+    // The following methods turn `FaultEvent`s into the deadlines until which outages are
+    // permitted.
 
-    /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
+    /// Permits the outages that `event` may cause according to `fault_table.rs`. `node` is the node
+    /// that has the fault, or `None` for a driver or the store.
     fn allow(&mut self, now: ClusterTime, node: Option<usize>, event: FaultEvent) {
         if matches!(event, FaultEvent::WritesLost | FaultEvent::BookkeepingLost) {
             self.driver_disturbance.extend(now + self.budgets.recovery);
-            // The store may have lost the progress of the wait.
+            // The cluster record says for how long the drivers have already waited for the leases
+            // of an earlier generation. The store can have lost that value, so the drivers are
+            // allowed to start the wait again. The test
+            // `cluster_recovers_from_a_wrong_store_and_in_a_new_generation` reaches this.
             if let Some(wait) = &mut self.generation_wait {
                 wait.restart(now);
             }
@@ -553,18 +649,24 @@ impl FaultModel {
             .open(now, node, tolerance, &self.budgets, has_partial_faults);
     }
 
-    /// Allows for a write that has to be repeated. Like a takeover, that delays a renewal.
+    /// Gives a budget to a fault that makes the driver repeat a write. Like a takeover, the
+    /// repetition uses up the margin of a renewal, so any further fault within a lease interval may
+    /// make leases lapse.
     fn allow_repeated_write(&mut self, now: ClusterTime) {
         let event = if self.budgets.can_renew_in_takeover {
             FaultEvent::WriteRepeated
         } else {
+            // The store or the network is so slow that the repeated write can come too late for a
+            // renewal. The scenario `lapse-below-a-millisecond` reaches this.
             FaultEvent::WriteRepeatedSlowly
         };
         self.allow(now, None, event);
-        self.allowances.takeover_until = now + self.lease_interval();
+        self.allowances.margin_used_until = now + self.lease_interval();
     }
 
-    /// Allows the time to choose another next holder for the partitions that are unserved.
+    /// Gives the unserved partitions more time, after a change that can make the driver choose
+    /// other holders for them, such as a drain or a move of replicas. This permits no new
+    /// interruption.
     fn allow_new_choice(&mut self, now: ClusterTime) {
         let budget = if self.faults.has_partial_faults() || now < self.allowances.recovering_until {
             self.budgets.slow_recovery
@@ -574,7 +676,9 @@ impl FaultModel {
         self.allowances.cluster.extend(now + budget, Effect::Delays);
     }
 
-    /// Allows interruptions for as long as a fault can prevent renewals.
+    /// Permits interruptions for as long as a fault is in effect that can prevent renewals, such as
+    /// a store that is down. It is called regularly, and each call moves the deadlines further
+    /// ahead, so they can't pass before the fault has ended.
     fn allow_lasting_faults(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let last_expiry = now + self.budgets.last_expiry;
@@ -586,8 +690,10 @@ impl FaultModel {
                 allowance.interrupts_until = last_expiry;
             }
         }
-        // A driver that gets no replies in time may still store renewals, which nodes that watch
-        // the store receive.
+        // If only some of the active driver's renewals arrive in time, any partition can be served
+        // and interrupted again and again, so new interruptions stay permitted. In the model
+        // `ignite-3`, that is also possible with a `Blocked` driver. It gets no replies in time,
+        // but the store can still execute its renewals, and the nodes read them from there.
         let do_nodes_watch = cluster.first_scenario().world_rules().nodes_watch_store;
         let health = self.faults.driver(self.active).health;
         let is_driver_unreliable = health == Unreliable || (health == Blocked && do_nodes_watch);
@@ -598,14 +704,15 @@ impl FaultModel {
         }
     }
 
-    /// Computes the budgets for the longest timings and delays that may be in force.
+    /// Computes the budgets for the longest timings that may still be in use, and for the delays of
+    /// the present and recent faults.
     fn update_budgets(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let first = cluster.first_scenario();
         if let Some(quiet_since) = self.quiet_since()
             && let Some(scale) = &mut self.scale
         {
-            scale.settle(now, quiet_since, self.budgets.recovery);
+            scale.forget_expired_timings(now, quiet_since, self.budgets.recovery);
         }
         let longer = self
             .scale
@@ -628,7 +735,9 @@ impl FaultModel {
             Some(delays) => budgets_with(delays.store, delays.link),
             None => current,
         };
-        // A release without handovers has to offer each next lease.
+        // A process with an old version of the protocol does not know the messages of a handover.
+        // So each move takes longer: the driver waits until the old lease has been expired for the
+        // maximum skew, and then offers the next lease like any new one.
         if faults.has_old_release {
             let negotiation = self.budgets.grant + self.timings.max_skew;
             self.budgets.crash += negotiation;
@@ -640,7 +749,10 @@ impl FaultModel {
         self.timings.lease_interval
     }
 
-    /// Whether nodes are cut off, so that the active driver may reach no replica of some group.
+    /// Whether a takeover can be necessary, because the active driver possibly reaches no replica
+    /// of some partition. That requires a standby, and a node for which `is_cut_off` is true. In
+    /// addition, the number of nodes that are cut off or faulty must be at least the number of
+    /// replicas per partition.
     fn may_need_other_driver(
         &self,
         cluster: &Cluster,
@@ -655,11 +767,11 @@ impl FaultModel {
     }
 }
 
-/// The fault event for a node whose faults have changed. If several have changed, the first that
-/// applies counts.
+/// Chooses the event for a node whose faults have changed from `old` to `new`. If several things
+/// have changed at once, the first matching branch decides.
 ///
 /// `must_reconnect` is true if the node continues after a pause in which one of its links had a
-/// fault.
+/// fault. `was_any_up` is true if any node was working before the change.
 fn node_event(
     old: &NodeFaults,
     new: &NodeFaults,
@@ -683,13 +795,16 @@ fn node_event(
     } else if old.clock_error != new.clock_error || old.has_wrong_clock != new.has_wrong_clock {
         FaultEvent::NodeClockChanged
     } else if !was_any_up {
+        // All nodes were down, and a driver can't become active until it reaches one, so the
+        // recovery takes longer. See the test
+        // `nodes_with_new_names_replace_a_cluster_that_has_long_been_down`.
         FaultEvent::FirstNodeStarted
     } else {
         FaultEvent::OtherNodeChange
     }
 }
 
-/// Whether one of the keys is that of the size record of the last stored batch.
+/// Whether `keys` includes the key of the size record that was stored with the last batch.
 fn has_last_size_record(store: &dyn Metastorage, keys: &[Bytes]) -> Result<bool, StoreError> {
     let last_row = Range {
         limit: Some(1),
@@ -700,8 +815,9 @@ fn has_last_size_record(store: &dyn Metastorage, keys: &[Bytes]) -> Result<bool,
     Ok(rows.iter().any(|row| keys.contains(&row.key)))
 }
 
-/// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes
-/// them for new ones.
+/// Whether the network duplicates a driver's requests, so that copies of its heartbeats can reach
+/// the store after the driver has failed. A standby takes the copies for new heartbeats, and may
+/// take over too late for the next renewal.
 fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
     cluster
         .network()

@@ -1,4 +1,8 @@
-//! [`Scale`]: the timings that may be in force after `scale-timings`.
+//! Follows the changes of the timings by the operation `scale-timings`.
+//!
+//! Longer timings need larger budgets. When the timings become shorter again, leases and waits that
+//! began under the longer ones go on for a while, so `FaultModel` keeps the larger budgets until
+//! these must have ended.
 
 use std::time::Duration;
 
@@ -11,7 +15,8 @@ use crate::cluster::Cluster;
 pub(super) struct Scale {
     percent: u32,
     changed_at: ClusterTime,
-    /// The highest percentage under which leases or waits may still last.
+    /// The highest recent value of `percent`. The budgets follow this value, because leases and
+    /// time-outs that began under the longer timings can still be running.
     highest: u32,
 }
 
@@ -28,13 +33,14 @@ impl Scale {
         self.percent
     }
 
-    /// Whether leases or waits of earlier, longer timings may still last.
+    /// Whether the timings were shortened so recently that leases or time-outs which began under
+    /// the longer timings can still be running.
     pub(super) fn is_shrinking(self) -> bool {
         self.percent < self.highest
     }
 
-    /// The highest percentage that may be in force, if it makes the timings longer than at the
-    /// start.
+    /// The longest timings that the cluster may still be using, as a percentage. `None` if they are
+    /// no longer than at the start.
     pub(super) fn longer_percent(self) -> Option<u32> {
         (self.highest > 100).then_some(self.highest)
     }
@@ -45,9 +51,11 @@ impl Scale {
         self.highest = self.highest.max(percent);
     }
 
-    /// Forgets longer timings after a recovery without faults, because their leases and waits have
-    /// ended by then.
-    pub(super) fn settle(
+    /// Forgets earlier, longer timings once the cluster has run for the duration `recovery` without
+    /// a fault and without a change of the timings. All leases and time-outs that began under the
+    /// longer timings have ended by then. `quiet_since` is the time at which the effect of the last
+    /// fault ended.
+    pub(super) fn forget_expired_timings(
         &mut self,
         now: ClusterTime,
         quiet_since: ClusterTime,
@@ -59,16 +67,17 @@ impl Scale {
     }
 }
 
-/// The longest lease interval in the record of any driver, as a percentage of the interval at the
-/// start.
+/// The longest lease interval in the current settings or in any running driver's copy of the
+/// cluster record, as a percentage of the interval at the start.
 pub(super) fn recorded_percent(cluster: &Cluster) -> u32 {
     let drivers = cluster
         .drivers()
         .iter()
         .filter_map(|process| process.running.as_ref());
     let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval);
-    // Until a driver of a new generation is active, the scenario still has the timings of the
-    // earlier one.
+    // A new generation begins with the initial timings, but `cluster.scenario()` has those of the
+    // earlier generation until a new driver is active. See the scenario
+    // `generation-before-reports`.
     let scenario = if cluster.is_catalog_outdated() {
         cluster.first_scenario()
     } else {
@@ -89,11 +98,11 @@ mod tests {
         let us = Duration::from_micros;
         let mut scale = Scale::new(at_us(0), 400);
         scale.set(at_us(10), 100);
-        scale.settle(at_us(15), at_us(0), us(5));
-        scale.settle(at_us(25), at_us(20), us(5));
+        scale.forget_expired_timings(at_us(15), at_us(0), us(5));
+        scale.forget_expired_timings(at_us(25), at_us(20), us(5));
         assert_eq!(scale.longer_percent(), Some(400));
         assert!(scale.is_shrinking());
-        scale.settle(at_us(26), at_us(20), us(5));
+        scale.forget_expired_timings(at_us(26), at_us(20), us(5));
         assert_eq!(scale.longer_percent(), None);
     }
 }

@@ -1,4 +1,14 @@
-//! Processes of the simulated cluster, which have clocks of their own and can be paused.
+//! The processes of a simulated cluster: drivers, nodes and the store. Each submodule adds what a
+//! real machine would provide, such as clocks, crashes and restarts.
+//! [`Cluster`](crate::cluster::Cluster) owns the processes and passes events to them.
+//!
+//! This file has the parts that they share: the wall clock, the monotonic clock, and the mailbox in
+//! which events wait while a process is paused.
+//!
+//! *True time* is the exact time of the simulator's event queue, and each parameter `now` is a true
+//! time. A process only sees its own clocks, which may be wrong. A *paused* process handles no
+//! events, but its clocks go on. A *frozen* process is paused, and its monotonic clock stands still
+//! too, as in a suspended virtual machine.
 
 mod driver;
 mod node;
@@ -21,7 +31,8 @@ pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 /// Holds back the events for a paused process until it resumes.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
-    /// End of the pause, if the process is paused.
+    /// When the pause ends. It stays `Some` beyond that time, until the process has handled all
+    /// waiting events, so that no new event overtakes them.
     paused_until: Option<ClusterTime>,
     /// Events that arrived during the pause, in order.
     waiting: VecDeque<Event>,
@@ -32,25 +43,27 @@ impl Mailbox {
         self.paused_until.is_some()
     }
 
-    /// Pauses the process, or extends its pause, until a time.
+    /// Pauses the process until the time `until`. A pause that already lasts longer is not
+    /// shortened.
     pub(crate) fn pause(&mut self, until: ClusterTime) {
         self.paused_until = self.paused_until.max(Some(until));
     }
 
-    /// Ends a pause now. Returns whether there was one.
+    /// Moves the end of the pause to `now`, and returns whether the process was paused. The caller
+    /// must still fetch the waiting events with [`resume`](Self::resume).
     pub(crate) fn end_pause(&mut self, now: ClusterTime) -> bool {
         let is_paused = self.is_paused();
         self.paused_until = is_paused.then_some(now);
         is_paused
     }
 
-    /// Holds back an event until the pause ends.
     pub(crate) fn defer(&mut self, event: Event) {
         self.waiting.push_back(event);
     }
 
-    /// After the end of a pause: the next event that was held back. The process accepts new events
-    /// once none is left.
+    /// Once the pause is over, each call returns the next event that arrived during the pause,
+    /// oldest first. When none is left, the call returns `None`, and the process no longer counts
+    /// as paused. During the pause, the result is always `None`.
     pub(crate) fn resume(&mut self, now: ClusterTime) -> Option<Event> {
         if self.paused_until.is_none_or(|until| until > now) {
             return None;
@@ -63,38 +76,45 @@ impl Mailbox {
     }
 }
 
-/// What a wall clock without an error shows at a true time.
+/// The reading of a perfectly accurate wall clock at the simulator's true time `now`.
 pub(super) fn exact_wall_time(now: ClusterTime) -> WallTime {
     WallTime::from_micros(now.micros())
 }
 
-/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a process that
-/// confuses them fails.
+/// How far [`exact_local_time`] is ahead of the simulator's true time. The offset is huge on
+/// purpose: code that mistakes a monotonic time for cluster time then fails visibly.
 const LOCAL_CLOCK_OFFSET: SignedDuration = SignedDuration::from_millis(1_000_000_000_000);
 
-/// What a monotonic clock shows at a true time, if it never drifts or stands still.
+/// The reading of a perfect monotonic clock, which never drifts or stands still, at the simulator's
+/// true time `now`.
 pub(super) fn exact_local_time(now: ClusterTime) -> LocalTime {
     LocalTime::from_micros(now.micros()) + LOCAL_CLOCK_OFFSET
 }
 
-/// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its
-/// drift. The offset stays between zero and the bound that the protocol relies on.
+/// The wall clock of a simulated machine.
+///
+/// The clock is ahead of the simulator's true time by an offset, which the faults `step-clock` and
+/// `drift-clock` change. The offset always stays between zero and a bound, normally the maximum
+/// skew, so these faults keep the clocks as close together as the protocol requires. Only the fault
+/// `wrong-clock` ignores the bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessClock {
-    /// Offset at `since`.
+    /// How far the clock was ahead of the simulator's true time at the moment `since`. The effect
+    /// of `drift` since that moment is not included.
     offset: SignedDuration,
     since: ClusterTime,
-    /// Parts per million.
+    /// How much faster than true time the clock runs, in parts per million. Negative if it is
+    /// slow.
     drift: i64,
     max_offset: SignedDuration,
-    /// What `wrong-clock` adds beyond that.
+    /// The error that the fault `wrong-clock` adds to the offset. `max_offset` does not limit it.
     error: SignedDuration,
-    /// When that error ends.
+    /// The true time at which the fault `wrong-clock` ends, so that `error` stops counting.
     error_until: ClusterTime,
 }
 
 impl ProcessClock {
-    /// A clock with a constant offset.
+    /// Creates a clock that is `offset` ahead of true time, and does not drift.
     pub(crate) fn new(offset: Duration, max_offset: Duration) -> Self {
         Self {
             offset: offset.into(),
@@ -106,9 +126,11 @@ impl ProcessClock {
         }
     }
 
-    /// How far the clock is ahead of cluster time.
+    /// How far the clock is ahead of the simulator's true time `now`, not counting the error of a
+    /// `wrong-clock` fault.
     pub fn ahead(&self, now: ClusterTime) -> SignedDuration {
-        // Most clocks have no drift, and each event reads several of them.
+        // This shortcut is only for speed: most clocks have no drift, and each event reads several
+        // clocks.
         if self.drift == 0 {
             return self.offset.min(self.max_offset);
         }
@@ -124,17 +146,19 @@ impl ProcessClock {
         offset.clamp(SignedDuration::ZERO, self.max_offset)
     }
 
-    /// Cluster time for a process that trusts this clock, rounded down to a millisecond.
+    /// The clock's reading as cluster time, rounded down to a millisecond. This is for a process
+    /// that uses its wall clock without any correction, as a node of Ignite does.
     pub(crate) fn physical(&self, now: ClusterTime) -> ClusterTime {
         self.read(now).to_cluster_time().floor_millis()
     }
 
-    /// Time that the clock shows.
+    /// The time that the clock shows at the true time `now`, including the effects of all faults.
     pub(crate) fn read(&self, now: ClusterTime) -> WallTime {
         exact_wall_time(now) + (self.ahead(now) + self.error(now))
     }
 
-    /// What [`set_wrong`](Self::set_wrong) adds at a time.
+    /// The error that a `wrong-clock` fault adds to the clock at `now`. It is zero once the fault
+    /// has ended.
     pub(crate) fn error(&self, now: ClusterTime) -> SignedDuration {
         if now < self.error_until {
             self.error
@@ -143,24 +167,29 @@ impl ProcessClock {
         }
     }
 
-    /// Makes the clock wrong until a time, whatever its bound.
+    /// Starts a `wrong-clock` fault, which adds `by` to the clock until the simulator's time
+    /// reaches `until`. Unlike [`step`](Self::step), this can put the clock further ahead than
+    /// `max_offset`, or behind true time.
     pub(crate) fn set_wrong(&mut self, by: SignedDuration, until: ClusterTime) {
         self.error = by;
         self.error_until = until;
     }
 
-    /// Ends the error of [`set_wrong`](Self::set_wrong).
+    /// Ends a `wrong-clock` fault early. The effects of the faults `step-clock` and `drift-clock`
+    /// remain.
     pub(crate) fn set_right(&mut self) {
         self.set_wrong(SignedDuration::ZERO, ClusterTime::ZERO);
     }
 
-    /// Steps the clock, backwards if `by` is negative.
+    /// Makes the clock jump by `by`, backwards if that is negative. The jump is cut short if the
+    /// offset from true time would fall below zero or exceed `max_offset`.
     pub(crate) fn step(&mut self, now: ClusterTime, by: SignedDuration) {
         self.offset = self.bounded(self.ahead(now) + by);
         self.since = now;
     }
 
-    /// Changes the clock's rate.
+    /// Lets the clock run fast from `now` on, or slow if the number is negative. The offset that
+    /// the clock has gained so far is kept.
     pub(crate) fn drift(&mut self, now: ClusterTime, parts_per_million: i64) {
         self.offset = self.ahead(now);
         self.since = now;
@@ -196,18 +225,23 @@ mod tests {
     }
 }
 
-/// The monotonic clock of a machine.
+/// The monotonic clock of a simulated machine. It never goes back, but it can run slightly fast or
+/// slow, and it stands still while the machine is frozen.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MonotonicClock {
-    /// Parts per million; negative if it is slow.
+    /// How much faster than true time the clock runs, in parts per million. Negative if it is
+    /// slow.
     drift_ppm: i64,
     frozen_since: Option<ClusterTime>,
-    /// Minus the sum of the earlier times in which it has stood still.
+    /// The total duration of all freezes that have ended, as a negative number, because the clock
+    /// is behind by that much.
     offset: SignedDuration,
 }
 
 impl MonotonicClock {
-    /// The clock of the node or the driver with this index. Fast and slow clocks alternate.
+    /// Creates the clock of the node or driver with this index. The clock runs either fast or slow
+    /// by the full drift that the scenario sets. Neighbouring indexes get opposite directions, so
+    /// that the cluster has both extremes.
     pub(crate) fn new(scenario: &Scenario, index: usize) -> Self {
         let ppm = scenario.clocks.drift_ppm.cast_signed();
         let is_fast = (scenario.seed ^ index as u64) & 1 == 0;
@@ -217,17 +251,18 @@ impl MonotonicClock {
         }
     }
 
-    /// True time without the time in which the clock has stood still.
+    /// The true time `now`, minus all the time that the machine has spent frozen.
     pub(crate) fn running_time(&self, now: ClusterTime) -> ClusterTime {
         self.frozen_since.unwrap_or(now) + self.offset
     }
 
-    /// For how long the clock has stood still in total.
+    /// The total duration of all freezes up to `now`, including one that is still going on.
     pub(crate) fn frozen_for(&self, now: ClusterTime) -> Duration {
         now - self.running_time(now)
     }
 
-    /// Its time. That differs from cluster time, so that a process that confuses them fails.
+    /// The time that the clock shows at the true time `now`. It has a huge constant offset on
+    /// purpose: code that mistakes a monotonic time for cluster time then fails visibly.
     pub(crate) fn read(&self, now: ClusterTime) -> LocalTime {
         let running = self.running_time(now);
         let without_drift =
@@ -243,9 +278,13 @@ impl MonotonicClock {
             )
     }
 
-    /// The cluster time at which it shows `local`, if it does not stand still before.
+    /// The true time at which the clock will show `local`, assuming that the machine does not
+    /// freeze before then. This converts the timers and deadlines of a process into times for the
+    /// event queue.
     pub(crate) fn time_of(&self, local: LocalTime, now: ClusterTime) -> ClusterTime {
-        // `local` can be `LocalTime::MAX`, for never. This limit keeps the product below in range.
+        // Limit the time that is left until `local` to `MAX_LEFT`. A process without a timer passes
+        // `LocalTime::MAX` for "never", and the multiplication by 1,000,000 below would then
+        // overflow.
         const MAX_LEFT: SignedDuration =
             SignedDuration::from_micros((u64::MAX / 1_000_000).cast_signed());
         let left = local

@@ -1,4 +1,16 @@
-//! A node of the cluster: its replica, its clock, and its state as a member.
+//! A node as a simulated process: the side of a lease that accepts offers and serves requests. This
+//! file adds the machine's clocks, the starts and stops, and the faults that hit one node.
+//!
+//! There are two kinds of nodes, and the scenario's model chooses between them:
+//!
+//! * A *connected* node (model `leasehold`) is the real [`Node`]. It has connections to the
+//!   drivers, which send it its leases. `cluster/packets.rs` carries its packets.
+//! * A *watching* node (model `ignite-3`) gets all leases by watching the store. A simulated
+//!   *membership service* tells the drivers which of these nodes are up, and that list is the
+//!   *topology*.
+//!
+//! Both kinds contain a [`Replica`], which decides what the node may serve. Each parameter `now` is
+//! the simulator's true time, not the reading of a node's clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,93 +35,117 @@ use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock, exact_local_time};
 use crate::cluster::serving::{Guard, NodeLeases};
 
-/// Time between two reports of a node that watches the store.
+/// How often a node that watches the store (model `ignite-3`) sends its state to the drivers.
 pub(crate) fn report_interval(scenario: &Scenario) -> Duration {
     scenario.timings.scaled(Duration::from_secs(1))
 }
 
-/// A node, up or down.
+/// The simulated machine on which one node runs. The machine, its name and its clocks stay in place
+/// when the node crashes and restarts.
 #[derive(Debug)]
 pub struct NodeProcess {
-    /// Its index among the nodes, from 0.
+    /// The position in the cluster's list of nodes, from 0. Events name a node by this index.
     pub index: usize,
-    /// Name of the node. It stays the same over restarts.
+    /// The name of the node. Unlike the node's id, it stays the same after a restart.
     pub name: NodeName,
-    /// The clock of the node's machine.
+    /// The wall clock of the node's machine. Faults can make it jump, or run fast or slow.
     pub clock: ProcessClock,
     pub(crate) monotonic: MonotonicClock,
-    /// Number of crashes and pauses that were injected.
+    /// How many crashes and pauses were injected into this node. The checker notices each new one
+    /// by a change of this count.
     pub(crate) stops: u64,
-    /// Whether the process has ended itself and is about to start again.
+    /// Whether the node has stopped by itself, for example because cluster time went back, and is
+    /// about to start again with a new id. Unlike an injected crash, such a stop gives the cluster
+    /// no budget for an outage.
     pub(crate) has_failed: bool,
-    /// The id that the node has given up, until its process continues with the next one.
+    /// The old id of a node that has given up all its leases, and is about to continue with a new
+    /// id in the same process. The new id shares its upper half with this one, which tells the
+    /// drivers that the process has not restarted.
     pub(crate) given_up_id: Option<NodeId>,
-    /// When its process has last started again.
+    /// When the node's process last started. If a driver records a restart of this node as the
+    /// cause of an outage, the checker uses this time to verify that claim.
     pub(crate) restarted_at: Option<ClusterTime>,
     pub(crate) service_fault: Option<ServiceFault>,
     running: Option<RunningNode>,
-    /// The process that has stopped last. `zombie-node` lets it continue.
+    /// The state that the node had when it last stopped. The fault `zombie-node` lets this old
+    /// process connect to the drivers again.
     pub(crate) previous: Option<Box<Node>>,
-    /// Time at which the node's timer is due.
+    /// The simulator's time at which the node will next be woken by a timer event. It is
+    /// remembered to avoid needless events: while this one is pending, a second one is only queued
+    /// if the node must wake up earlier.
     pub(crate) timer_at: ClusterTime,
     pub(crate) mailbox: Mailbox,
-    /// Whether requests wait, because the store has no leader. Ignite needs its safe time to look
-    /// up a schema.
+    /// Whether the node answers no requests because the store has no leader. This only happens in
+    /// the model `ignite-3`: for each request, Ignite looks up a schema, and that needs a current
+    /// timestamp (the *safe time*) from the store's leader.
     pub(crate) waits_for_store: bool,
-    /// Whether drivers send the node its leases. Otherwise it watches the store.
+    /// Whether the drivers send the node its leases. Otherwise the node gets them by watching the
+    /// store, as in Ignite.
     uses_push: bool,
-    /// Time before the expiration of a lease from which requests wait for its renewal.
+    /// How long before the expiration the node stops serving a lease that has not been renewed.
+    /// This is the maximum skew in the model `ignite-3`, and otherwise zero.
     early_stop: Duration,
     report_interval: Duration,
     pub(crate) restart: Option<PlannedRestart>,
-    /// Newest exchange version of the node's release.
+    /// The newest version of the exchange protocol that the node supports. A simulated upgrade
+    /// changes it.
     pub(crate) exchange_version: Version,
     down_since: Option<ClusterTime>,
-    /// Time at which the node announced that it is about to stop.
+    /// When the node began a graceful stop, or `None` if it is not stopping. A stopping node keeps
+    /// running for a while, so that its leases can be handed over.
     pub(crate) leaving_since: Option<ClusterTime>,
-    /// Last time at which the membership service could reach the node.
+    /// When the membership service, which tracks the live nodes in the model `ignite-3`, last
+    /// reached this node. The service considers the node down once this is longer ago than the
+    /// detection time.
     last_seen_at: ClusterTime,
-    /// The membership service gets no heartbeats until this time.
+    /// The end of a `leave-node` fault. Until then, the node keeps running, but the membership
+    /// service of the model `ignite-3` gets no heartbeats from it.
     pub(crate) silent_until: ClusterTime,
-    /// Whether a [`Event::Joined`] is scheduled.
+    /// Whether an [`Event::Joined`] is queued for this node, so that no second one is needed.
     is_joining: bool,
 }
 
-/// The start that follows an announced stop.
+/// How a node that is stopping gracefully will start again. The downtime counts from the moment at
+/// which it really stops.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlannedRestart {
     pub downtime: Duration,
-    /// The release with which the node starts.
+    /// The newest version of the exchange protocol that the node supports after the restart. It
+    /// changes if the restart is an upgrade.
     pub exchange_version: Version,
 }
 
-/// A period in which a node's service fails its health checks.
+/// A `fail-service` fault: the node runs, but the program for which it holds leases fails its
+/// health checks until `end`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServiceFault {
     pub end: ClusterTime,
-    /// For this time after the end, leases can still end because of the fault.
+    /// For how long the fault is remembered after `end`. The driver does not renew the node's
+    /// leases during the fault, so they can expire up to one lease interval later, and those
+    /// expirations must not count as lapses.
     pub lease_interval: Duration,
 }
 
-/// State of a node that is up.
+/// The state that a node has only while it is up. The scenario's model chooses the variant.
 #[derive(Debug)]
 enum RunningNode {
-    /// It gets its leases from the drivers. This is the code of `leasehold node`.
+    /// A node that has connections to the drivers, and gets its leases from them. This is the same
+    /// code that `leasehold node` runs.
     Connected(Box<Node>),
-    /// It watches the store, as a node of Ignite does, and so knows all leases.
+    /// A node that watches the store, as in Ignite, and therefore knows the leases of all nodes.
     Watching(Box<Watcher>),
 }
 
 #[derive(Debug)]
 struct Watcher {
     replica: Replica,
-    /// Counts the cost of client requests.
+    /// Adds up the cost of the client requests that the node serves, for its load reports.
     meter: LoadMeter,
     pauses: PauseDetector,
 }
 
 impl NodeProcess {
-    /// A node that is down.
+    /// Creates the machine of a node. The node is down until [`start`](Self::start) is called.
     pub(crate) fn new(
         index: usize,
         name: NodeName,
@@ -144,7 +180,7 @@ impl NodeProcess {
         }
     }
 
-    /// Id of the current incarnation, if the node is up.
+    /// The node's id, which changes at each start. `None` while the node is down.
     pub fn id(&self) -> Option<NodeId> {
         Some(match self.running.as_ref()? {
             RunningNode::Connected(node) => node.incarnation().id,
@@ -152,8 +188,9 @@ impl NodeProcess {
         })
     }
 
-    /// The replica, which decides what the node serves, and the time by which it decides.
-    /// `None` if the node is down, or has not got leases from a driver yet.
+    /// The part of the node that decides which leases it may serve, and the node's own reading of
+    /// cluster time at the true time `now`. Returns `None` if the node is down, or has not received
+    /// leases from a driver yet.
     pub fn replica(&self, now: ClusterTime) -> Option<(&Replica, ClusterTime)> {
         match self.running.as_ref()? {
             RunningNode::Connected(node) => node.replica(self.monotonic.read(now)),
@@ -161,8 +198,10 @@ impl NodeProcess {
         }
     }
 
-    /// The index of the driver that has sent the node's leases, and the node's estimate of its
-    /// clock.
+    /// The index of the driver from which the node has its leases, and the node's estimate of that
+    /// driver's clock. The checker verifies that the estimate is never behind the driver's clock.
+    /// Returns `None` for a node that is down, has no leases yet, or belongs to the model
+    /// `ignite-3`.
     pub(crate) fn estimate(&self, now: ClusterTime) -> Option<(usize, ClusterTime)> {
         let RunningNode::Connected(node) = self.running.as_ref()? else {
             return None;
@@ -171,8 +210,10 @@ impl NodeProcess {
             .zip(node.exact_time(self.monotonic.read(now)))
     }
 
-    /// The node and its local time, if it is up and has connections to the drivers. It has read its
-    /// wall clock, and checked its service.
+    /// Returns the real [`Node`] and the reading of its monotonic clock, so that the caller can
+    /// give it an input. Before that, the node is told the time on its wall clock, and whether the
+    /// program for which it holds leases is healthy. Returns `None` for a node that is down or
+    /// belongs to the model `ignite-3`.
     pub(crate) fn connected(&mut self, now: ClusterTime) -> Option<(&mut Node, LocalTime)> {
         self.service_fault
             .take_if(|fault| now > fault.end + fault.lease_interval);
@@ -190,8 +231,11 @@ impl NodeProcess {
         self.service_fault.is_some_and(|fault| now < fault.end)
     }
 
-    /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives
-    /// no guard.
+    /// Asks the node for a guard for one partition, as a client request does, and returns `None` if
+    /// the node refuses.
+    ///
+    /// The request ends at once, unless `is_long` is set: then the caller must end it later. A node
+    /// that watches the store ignores `is_long`.
     pub(crate) fn request(
         &mut self,
         now: ClusterTime,
@@ -224,8 +268,9 @@ impl NodeProcess {
         })
     }
 
-    /// The groups that the node lists as served, and the number that it reports. `None` unless it
-    /// has connections and can answer.
+    /// Asks the node which partitions it serves, and separately how many. The checker verifies both
+    /// answers. Returns `None` for a node that can't answer requests, or that belongs to the model
+    /// `ignite-3`.
     pub(crate) fn listed_groups(&self, now: ClusterTime) -> Option<(Vec<GroupId>, u64)> {
         let RunningNode::Connected(node) = self.running.as_ref().filter(|_| self.can_answer())?
         else {
@@ -243,33 +288,41 @@ impl NodeProcess {
         }
     }
 
-    /// Time that the clock of the node's machine shows, as cluster time in whole milliseconds.
+    /// The reading of the machine's wall clock at the true time `now`, as cluster time in whole
+    /// milliseconds.
     pub fn physical(&self, now: ClusterTime) -> ClusterTime {
         self.clock.physical(now)
     }
 
-    /// Whether drivers send the node its leases. Otherwise it watches the store.
+    /// Whether the drivers send the node its leases. Otherwise the node gets them by watching the
+    /// store, as in Ignite.
     pub(crate) fn uses_push(&self) -> bool {
         self.uses_push
     }
 
-    /// Whether the process is paused.
+    /// Whether a `pause-node` or `freeze-node` fault keeps the node from handling events. The node
+    /// still counts as up.
     pub fn is_paused(&self) -> bool {
         self.mailbox.is_paused()
     }
 
-    /// Whether requests get an answer: the node is not paused, and does not wait for the store.
+    /// Whether a running node would answer a request now. It does not while it is paused, or, in
+    /// the model `ignite-3`, while the store has no leader.
     pub fn can_answer(&self) -> bool {
         !self.is_paused() && !self.waits_for_store
     }
 
-    /// Since when the node leads no groups, because it is down or about to stop.
+    /// When the node went down or began a graceful stop, or `None` if it runs normally. The
+    /// replicas of each partition have a leader, as in Raft. If that leader is on this node, the
+    /// simulated election of a new one begins at this time.
     pub(crate) fn away_since(&self) -> Option<ClusterTime> {
         self.down_since.or(self.leaving_since)
     }
 
-    /// Whether the node's lease of a group should be renewed. It ends as planned if the node is
-    /// about to stop, its service is down, its replica has moved, or the group was dropped.
+    /// Whether the driver is supposed to renew this node's lease of a partition, so that an
+    /// expiration would be a lapse. It is false if the node is stopping, the program that it serves
+    /// for has failed its health checks, the node's replica has moved away, or the partition was
+    /// dropped.
     pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
         self.leaving_since.is_none()
             && self.service_fault.is_none()
@@ -277,13 +330,18 @@ impl NodeProcess {
             && catalog.has_replica_on(group, &self.name)
     }
 
-    /// The leases from which the node decides what it serves. `None` if it can't serve.
+    /// The node's current leases and clock, from which `ServingState` works out which partitions
+    /// are served. Returns `None` if the node can't serve at all, for example because it is down or
+    /// paused.
     pub(crate) fn leases(&self, now: ClusterTime) -> Option<NodeLeases<'_>> {
         let (replica, physical) = self.replica(now).filter(|_| self.can_answer())?;
         let exact = match self.running.as_ref()? {
             RunningNode::Connected(node) => node.exact_time(self.monotonic.read(now))?,
             RunningNode::Watching(_) => self.clock.read(now).to_cluster_time(),
         };
+        // A node compares expirations with its hybrid clock, which never goes back. That clock can
+        // therefore be ahead of `exact`, but it has only whole milliseconds. The later of the two
+        // is both correct and precise.
         let hybrid = exact.max(replica.time(physical).time());
         Some(NodeLeases {
             clock: hybrid + self.early_stop,
@@ -294,7 +352,8 @@ impl NodeProcess {
         })
     }
 
-    /// Starts the node under an id, as with `--cluster-id`.
+    /// Starts the node with the id `id`, and without leases. The node knows from the start which
+    /// cluster it belongs to, like a real node that was given `--cluster-id`.
     pub(crate) fn start(&mut self, ctx: &Context, id: NodeId, cluster: ClusterId) -> Incarnation {
         let scenario = &ctx.scenario;
         let now = ctx.now;
@@ -333,7 +392,8 @@ impl NodeProcess {
         incarnation
     }
 
-    /// Stops the node. Events that it has not handled are lost.
+    /// Stops the node, which loses all events that it has not handled yet. If this completes a
+    /// graceful restart, the next start is scheduled too.
     pub(crate) fn stop(&mut self, ctx: &mut Context, id: NodeId) {
         if let Some(RunningNode::Connected(node)) = self.running.take() {
             self.previous = Some(node);
@@ -360,7 +420,8 @@ impl NodeProcess {
         }
     }
 
-    /// Schedules when the node joins the topology.
+    /// Schedules the moment at which the membership service adds the node to the topology, its list
+    /// of live nodes. Joining takes a time that the scenario sets.
     pub(crate) fn join(&mut self, ctx: &mut Context, id: NodeId) {
         self.is_joining = true;
         let delay = ctx.scenario.failures.join;
@@ -371,14 +432,20 @@ impl NodeProcess {
         ctx.schedule(ctx.now + delay, joined);
     }
 
-    /// The scheduled time to join the topology has come. Returns whether the node is reachable.
+    /// Completes a [`join`](Self::join) when its delay is over. Returns true if the node's
+    /// heartbeats still reach the membership service, so that the caller should add the node to the
+    /// topology.
     pub(crate) fn on_joined(&mut self, now: ClusterTime, network: &Network) -> bool {
         self.is_joining = false;
         self.is_reachable(now, network)
     }
 
-    /// Checks whether a node that is up can be reached, and lets it join the topology if it is no
-    /// member. Returns whether a member has been unreachable for too long.
+    /// Runs the membership service's periodic check of a running node. `is_member` says whether the
+    /// service lists the node as live. A node that is reachable but not listed begins to join
+    /// again.
+    ///
+    /// Returns true if a listed node has been unreachable for the detection time, so that the
+    /// caller must remove it from the list.
     pub(crate) fn check_membership(
         &mut self,
         ctx: &mut Context,
@@ -388,6 +455,9 @@ impl NodeProcess {
     ) -> bool {
         if self.is_reachable(ctx.now, network) {
             self.last_seen_at = ctx.now;
+            // The node was removed from the topology while it was unreachable, and is reachable
+            // again. It has not restarted, so nothing else would let it join. See the test
+            // `node_that_leaves_the_topology_loses_its_leases_only_when_they_expire`.
             if !is_member && !self.is_joining {
                 self.join(ctx, id);
             }
@@ -397,7 +467,8 @@ impl NodeProcess {
         is_member && ctx.now - self.last_seen_at >= detection
     }
 
-    /// Whether the membership service, which runs with the store, gets heartbeats of the node.
+    /// Whether the node's heartbeats reach the membership service. That service is simulated as a
+    /// part of the store, so a cut link to the store stops them too.
     fn is_reachable(&self, now: ClusterTime, network: &Network) -> bool {
         self.running.is_some()
             && !self.is_paused()
@@ -405,7 +476,9 @@ impl NodeProcess {
             && !network.is_cut(Process::Node(self.index), Process::Store)
     }
 
-    /// The report of a node that watches the store, unless it is down or paused.
+    /// Builds the periodic report about its state that a node of the model `ignite-3` sends to the
+    /// drivers. Returns `None` if the node is down or paused. It also does for the model
+    /// `leasehold`, whose nodes send their reports themselves.
     pub(crate) fn report(&mut self, now: ClusterTime) -> Option<NodeReport> {
         if self.is_paused() {
             return None;
@@ -418,7 +491,9 @@ impl NodeProcess {
         })
     }
 
-    /// Records that a node which watches the store runs.
+    /// Lets a node of the model `ignite-3` find out whether it has been paused. If the previous
+    /// call was more than `report_interval` ago, the node takes the time in between for a pause,
+    /// and mentions it in its reports to the drivers.
     pub(crate) fn detect_pause(&mut self, now: ClusterTime) {
         let max_gap = Some(self.report_interval);
         if let Some(watcher) = self.watcher() {
@@ -428,13 +503,16 @@ impl NodeProcess {
         }
     }
 
-    /// The replica of a node that watches the store, and the time on the node's machine.
+    /// For a node of the model `ignite-3`, returns the part that decides which leases it serves,
+    /// and the reading of its wall clock. Returns `None` for a node that is down or belongs to the
+    /// model `leasehold`.
     pub(crate) fn watching(&mut self, now: ClusterTime) -> Option<(&mut Replica, ClusterTime)> {
         let physical = self.physical(now);
         Some((&mut self.watcher()?.replica, physical))
     }
 
-    /// Gives a node a batch from the watch.
+    /// Applies a batch that the node has received from its watch of the store. Observers are told
+    /// only if the batch is newer than the one that the node had.
     pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) {
         let Some(watcher) = self.watcher() else {
             return;
@@ -446,7 +524,8 @@ impl NodeProcess {
         }
     }
 
-    /// Tells observers that the node has applied leases.
+    /// Tells the observers that the node has applied a new batch, and which leases that has
+    /// changed.
     pub(crate) fn report_applied(
         &self,
         ctx: &mut Context,
@@ -459,8 +538,8 @@ impl NodeProcess {
         ctx.emit(event);
     }
 
-    /// Serves a client's request. Returns false if the node holds no lease of the group, or is down
-    /// or paused.
+    /// Serves a request of the simulated clients, and adds its cost to the node's load. Returns
+    /// false if the node has no valid lease for the partition, or is down or paused.
     pub(crate) fn serve_request(&mut self, now: ClusterTime, request: &Request) -> bool {
         let physical = self.physical(now) + self.early_stop;
         let can_answer = self.can_answer();
@@ -478,7 +557,9 @@ impl NodeProcess {
         }
     }
 
-    /// Key statistics of a load window that has ended, if the node watches the store and runs.
+    /// Ends a *window*, one of the periods over which load is measured, and returns the node's key
+    /// statistics for it. Returns `None` if the node is down or paused. It also does for the model
+    /// `leasehold`, whose nodes end their windows themselves.
     pub(crate) fn close_window(&mut self, window: u64) -> Option<KeySnapshot> {
         let is_paused = self.is_paused();
         self.watcher()
@@ -487,9 +568,9 @@ impl NodeProcess {
     }
 }
 
-/// Index of a node, by name.
 pub(crate) fn node_index(nodes: &[NodeProcess], name: &str) -> Option<usize> {
-    // Numbered nodes are found without a search.
+    // Most nodes are called `node1`, `node2` and so on, in that order. Try the index that the name
+    // suggests first, and search all nodes only if that fails.
     let number = name
         .strip_prefix("node")
         .and_then(|number| number.parse::<usize>().ok());

@@ -1,7 +1,11 @@
-//! The simulated store process. It serves requests one after the other, syncs, and can crash.
+//! The store as a simulated process. It decides when each request of a driver is durable and
+//! answered, and it injects the faults of the store: crashes, restores from a backup, a full disk,
+//! lost acknowledgements and corrupted reads. Requests can overlap, but writes become durable in
+//! the order of their arrival.
 //!
-//! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes
-//! the requests.
+//! This process holds no keys or values. [`StoreProcess::on_request`] passes each request on to the
+//! caller of the [`Cluster`](crate::cluster::Cluster), which executes it on the stored data and
+//! hands the reply to [`StoreProcess::complete`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,47 +25,63 @@ use crate::cluster::event::{ClusterOutput, Event, WatchedBatch};
 use crate::cluster::network::Network;
 use crate::cluster::process::Mailbox;
 
+/// Simulates how long the store takes for each request, and which faults hit it. The keys and
+/// values are not here, but in a real store that belongs to [`Simulation`](crate::Simulation) or to
+/// `leasehold run`.
 #[derive(Debug, Default)]
 pub(crate) struct StoreProcess {
-    /// Number of crashes so far.
+    /// How often the store has crashed. The store's events in the queue, such as replies, carry
+    /// this number, so that those from before a crash can be dropped.
     incarnation: u64,
     is_down: bool,
-    /// When the last crash ends.
+    /// When the store starts again after its most recent crash.
     up_at: ClusterTime,
-    /// Time at which all accepted requests have been served.
+    /// When the store will have finished all requests that it has received so far.
     busy_until: ClusterTime,
     durable_revision: Revision,
-    /// Time at which the last change of the cluster record is durable.
+    /// When the most recent write of the cluster record is durable. A read of the cluster record
+    /// is not answered before then.
     record_durable_at: ClusterTime,
     compacted_revision: Revision,
-    /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
+    /// The time at which each revision became durable, oldest first. A restore looks up here which
+    /// revision a backup of a given age contains. The list stays empty in a scenario without a
+    /// restore.
     synced: VecDeque<(ClusterTime, Revision)>,
-    /// Revisions of the changes of the epoch, ascending.
+    /// The revisions at which a driver began a new epoch, in ascending order. The old ones are
+    /// kept because a restore can bring an earlier epoch back.
     epochs: Vec<Revision>,
-    /// The last batch that watchers were sent.
+    /// The newest batch that the store has sent to the processes that watch it.
     latest: Option<WatchedBatch>,
     pub mailbox: Mailbox,
     pub faults: ActiveFaults,
-    /// Number of takeovers, heartbeats and batches whose outcome was lost so far.
+    /// How many acknowledgements the fault `drop-ack` has lost so far, counting only those for
+    /// takeovers, heartbeats and batches. When this count grows, the checker gives the driver
+    /// extra time to repeat its write.
     pub dropped_acks: u64,
 }
 
-/// Faults of the store, other than a pause or a crash.
+/// The injected faults that affect a running store. Pauses and crashes are tracked in
+/// [`StoreProcess`] itself.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveFaults {
-    /// Extra time for each request.
+    /// The time that the fault `slow-store` adds to each request.
     pub delay: Duration,
-    /// When that delay ends.
+    /// When the fault `slow-store` ends, so that `delay` stops counting.
     pub delay_until: ClusterTime,
-    /// Writes fail until this time.
+    /// When the fault `fill-store` ends. Until then, the store refuses writes because it has no
+    /// space.
     pub full_until: ClusterTime,
-    /// For each kind, the number of writes whose outcome is still to be lost.
+    /// For each kind of write, how many more replies the fault `drop-ack` will replace with
+    /// "connection lost".
     pub acks_to_drop: BTreeMap<WriteKind, u32>,
-    /// Number of reads that are still to be corrupted.
+    /// How many more times the fault `corrupt-reads` will damage leases that leave the store. It
+    /// hits both the replies to reads, and the new batches that the store sends to the processes
+    /// that watch it.
     pub corrupt_reads: u32,
 }
 
-/// The writes whose outcome a driver needs to know.
+/// The kinds of writes whose acknowledgement the fault `drop-ack` can lose. Each kind has its own
+/// count, so that frequent heartbeats can't use up the fault before a rarer write arrives.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum WriteKind {
     Takeover,
@@ -93,8 +113,12 @@ impl WriteKind {
 }
 
 impl ActiveFaults {
-    /// Loses the outcome of `count` more batches, and of the next `count` writes of each other
-    /// kind. Most of those are rare, so their counts would pile up under a fault that repeats.
+    /// Starts a `drop-ack` fault, which loses the acknowledgements of the next `count` writes of
+    /// each kind.
+    ///
+    /// If an earlier `drop-ack` is not used up yet, `count` is added to the remaining number of
+    /// batches. For the other kinds, the larger of the two numbers is kept: most of these writes
+    /// are rare, so a sum would grow without limit.
     pub(crate) fn drop_acks(&mut self, count: u32) {
         for kind in WriteKind::ALL {
             let left = self.acks_to_drop.entry(kind).or_default();
@@ -105,8 +129,9 @@ impl ActiveFaults {
         }
     }
 
-    /// Whether a fault still waits for a read or a batch. The rarer kinds of writes don't count,
-    /// because they may never come.
+    /// Whether a fault is still waiting to strike: `corrupt-reads` for a read, or `drop-ack` for
+    /// the write of a batch. A `drop-ack` that only waits for other writes, such as a takeover,
+    /// does not count, because those may never happen.
     pub(crate) fn is_armed(&self) -> bool {
         let batches = self.acks_to_drop.get(&WriteKind::Batch);
         self.corrupt_reads > 0 || batches.is_some_and(|left| *left > 0)
@@ -118,7 +143,8 @@ impl StoreProcess {
         !self.is_down
     }
 
-    /// Whether the store has not crashed since it had this incarnation.
+    /// Whether the store has not crashed since it queued an event with this `incarnation`. If it
+    /// has crashed, the event must be dropped.
     pub(crate) fn is_incarnation(&self, incarnation: u64) -> bool {
         self.incarnation == incarnation
     }
@@ -135,17 +161,17 @@ impl StoreProcess {
         self.compacted_revision
     }
 
-    /// The last batch that watchers were sent.
+    /// The newest batch that the store has sent to the processes that watch it.
     pub(crate) fn latest(&self) -> Option<&WatchedBatch> {
         self.latest.as_ref()
     }
 
-    /// Whether it would accept a write now.
+    /// Whether the store is up, not stalled and not full.
     pub(crate) fn accepts_writes(&self, now: ClusterTime) -> bool {
         self.is_up() && !self.mailbox.is_paused() && now >= self.faults.full_until
     }
 
-    /// The time that a fault adds to each request.
+    /// The time that the fault `slow-store` adds to a request that arrives at `now`.
     pub(crate) fn injected_delay(&self, now: ClusterTime) -> Duration {
         let delay = self.faults.delay;
         if now < self.faults.delay_until {
@@ -155,16 +181,21 @@ impl StoreProcess {
         }
     }
 
-    /// Whether the store is up and has served all accepted requests.
+    /// Whether the store is running, and has finished all requests that it has received.
     pub(crate) fn is_idle(&self, now: ClusterTime) -> bool {
         self.is_up() && !self.mailbox.is_paused() && self.busy_until <= now
     }
 
-    /// A request arrives. The caller of the cluster executes it unless a fault prevents that.
+    /// Handles the arrival of a driver's request. Unless a fault refuses or loses the request, this
+    /// emits a [`ClusterOutput::Store`]. The owner of the stored data then executes the request,
+    /// and passes the reply to [`complete`](Self::complete).
     pub(crate) fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
         if self.is_down {
-            // As after an election in etcd: the client finds that a write is lost when a later one
-            // gets a reply.
+            // The store is down, so the request is lost. If it was a batch, tell the driver as soon
+            // as the store is back. Otherwise the driver would wait for its whole time-out, and
+            // leases could expire. The real client for etcd is just as quick: it notices a lost
+            // write when a later write gets a reply. See the test
+            // `store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease`.
             if matches!(call.request, StoreRequest::Write(_)) {
                 let lost = Event::Replied {
                     incarnation: self.incarnation,
@@ -186,11 +217,17 @@ impl StoreProcess {
                     | StoreRequest::WriteOutages { .. }
             );
         let latency = ctx.scenario.network.store_latency;
+        // During a `fill-store` fault, the store refuses writes without executing them, but still
+        // answers reads. See the test
+        // `leases_expire_only_if_the_store_is_full_for_longer_than_a_lease`.
         if is_write && ctx.now < self.faults.full_until {
             let reply = StoreReply::Unavailable("no space is left".to_owned());
             self.complete(ctx, latency, call.call_id(), reply);
             return;
         }
+        // A `drop-ack` fault hits this write. Half of these writes are executed and half are not,
+        // but the driver gets the same reply for both, and must find out which has happened. See
+        // the test `lost_acknowledgements_cost_no_lease`.
         if let Some(kind) = WriteKind::of(&call.request)
             && let Some(left @ 1..) = self.faults.acks_to_drop.get_mut(&kind)
         {
@@ -205,6 +242,10 @@ impl StoreProcess {
                 return;
             }
         }
+        // A `corrupt-reads` fault damages leases on their way out of the store. The write of a
+        // batch counts as a read here, because the store sends the new batch to the processes that
+        // watch it, and that copy is damaged. See the test
+        // `corrupted_reads_are_repeated_and_cost_no_lease`.
         let is_read = is_batch || matches!(call.request, StoreRequest::Read);
         if is_read && self.faults.corrupt_reads > 0 {
             self.faults.corrupt_reads -= 1;
@@ -213,8 +254,8 @@ impl StoreProcess {
         ctx.outputs.push(ClusterOutput::Store(call));
     }
 
-    /// Takes the reply to an executed request. Returns when the request is durable, which is when
-    /// the reply is sent.
+    /// Schedules the reply to a request that takes `duration`. Returns the time at which the
+    /// request is durable, which is also when the reply is sent.
     pub(crate) fn complete(
         &mut self,
         ctx: &mut Context,
@@ -228,7 +269,9 @@ impl StoreProcess {
             _ => None,
         };
         let done = match reply {
-            // Polls and the writes of leases don't wait for each other.
+            // These replies answer the drivers' periodic reads of the cluster record and of the
+            // outage log. Such a read neither waits for writes of leases nor delays them. It only
+            // waits until the last write of the cluster record is durable.
             StoreReply::Record(_) | StoreReply::Outages(None) => self
                 .record_durable_at
                 .max(ctx.now + duration + self.injected_delay(ctx.now)),
@@ -237,6 +280,8 @@ impl StoreProcess {
         if call.is_record_swap {
             self.record_durable_at = done;
         }
+        // Send the reply only when the write is durable. Otherwise a crash of the store could lose
+        // a write that the driver has already acted on.
         let sent_at = done;
         inject!(AckBeforeFlush, let sent_at = ctx.now);
         let replied = Event::Replied {
@@ -252,8 +297,9 @@ impl StoreProcess {
         done
     }
 
-    /// Keeps the store busy for a duration, after which `revision` is durable. Returns when that
-    /// is.
+    /// Keeps the store busy with a request that takes `duration`, and returns when the request is
+    /// finished. It never finishes before an earlier one. If the request has written `revision`,
+    /// that revision becomes durable at the same time.
     pub(crate) fn occupy(
         &mut self,
         ctx: &mut Context,
@@ -272,7 +318,8 @@ impl StoreProcess {
         self.busy_until
     }
 
-    /// Schedules when watchers are sent a revision.
+    /// Schedules that the store sends a revision to its watchers at the time `at`. The event is
+    /// lost if the store crashes before then.
     pub(crate) fn schedule_watch_event(
         &self,
         ctx: &mut Context,
@@ -286,7 +333,7 @@ impl StoreProcess {
         ctx.schedule(at.max(ctx.now), sent);
     }
 
-    /// All revisions up to this one are durable.
+    /// Records that all revisions up to `revision` are durable, so that a crash can't lose them.
     pub(crate) fn on_sync(&mut self, ctx: &Context, revision: Revision) {
         self.durable_revision = self.durable_revision.max(revision);
         if ctx
@@ -306,7 +353,8 @@ impl StoreProcess {
         }
     }
 
-    /// Sends a reply to its driver.
+    /// Sends a reply over the network to the driver that made the request. If the reply confirms a
+    /// history compaction, the store also remembers the compacted revision.
     pub(crate) fn on_reply(
         &mut self,
         ctx: &mut Context,
@@ -319,13 +367,14 @@ impl StoreProcess {
         }
         let event = Event::Driver {
             index: call.driver,
-            generation: call.generation,
+            incarnation: call.incarnation,
             input: Input::Reply(call.id, reply),
         };
         network.send(ctx, Process::Store, Process::Driver(call.driver), event);
     }
 
-    /// Takes note of a revision that watchers are sent now. Returns its batch, if it has one.
+    /// Records the epoch and the batch of a revision that the store is sending to its watchers.
+    /// Returns the batch, or `None` if the revision has changed only other keys.
     pub(crate) fn on_watch(&mut self, event: &WatchedRevision) -> Option<WatchedBatch> {
         self.durable_revision = self.durable_revision.max(event.revision);
         if event.is_new_epoch {
@@ -338,7 +387,8 @@ impl StoreProcess {
         Some(batch)
     }
 
-    /// Crashes. Revisions that are not durable are lost, and so are all pending replies.
+    /// Crashes the store, and schedules its restart after `downtime`. It loses the revisions that
+    /// are not durable yet, and the replies that it has not sent.
     pub(crate) fn crash(&mut self, ctx: &mut Context, downtime: Duration) {
         if !self.is_down {
             self.incarnation += 1;
@@ -353,7 +403,9 @@ impl StoreProcess {
         }
     }
 
-    /// Stops, and comes back with the state of an earlier time, but not with one that is compacted.
+    /// Simulates a restore from a backup: the store is down for `downtime`, and comes back with the
+    /// data that it had `age` ago. It can't go back beyond the last history compaction, because
+    /// those revisions are deleted. Does nothing if the store is already down.
     pub(crate) fn restore(&mut self, ctx: &mut Context, age: Duration, downtime: Duration) {
         if self.is_down {
             return;
@@ -370,12 +422,12 @@ impl StoreProcess {
             .push(ClusterOutput::RestoreStore(self.durable_revision));
     }
 
-    /// Restarts after a crash. Returns whether it was down.
+    /// Starts the store again after a crash. Returns false if it was already up.
     pub(crate) fn start(&mut self) -> bool {
         std::mem::take(&mut self.is_down)
     }
 
-    /// Compacts the history up to the last durable revision.
+    /// Deletes the history up to the last durable revision, for the fault `compact-history`.
     pub(crate) fn compact(&mut self, ctx: &mut Context) {
         if self.is_up() && self.durable_revision > self.compacted_revision {
             self.compacted_revision = self.durable_revision;

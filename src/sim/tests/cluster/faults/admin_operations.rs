@@ -1,5 +1,5 @@
-//! Operations of administrators: create and drop tables, move replicas, resign leases, upgrade
-//! releases.
+//! Tests how a cluster reacts to what administrators do: they create and drop tables, move
+//! replicas, make a node give up leases, upgrade processes, or start the cluster on another store.
 
 use leasehold_sim::cluster::event::ClusterEvent;
 
@@ -19,7 +19,8 @@ fn created_tables_get_leases_and_dropped_tables_lose_them() {
 #[test]
 fn leaseholder_without_a_replica_is_replaced() {
     let run = run_with_operation("do = 'move-assignments'\ncount = 20\nfor = '3s'");
-    // With three replicas on three nodes each node keeps its replicas.
+    // With three replicas on three nodes, every node has a replica of every partition, so no lease
+    // has to move.
     run.assert_no_elections_after(30.0);
     let one_replica = CLUSTER.replace("nodes = 3", "nodes = 3\nreplicas = 1");
     let run = run_scenario(&format!(

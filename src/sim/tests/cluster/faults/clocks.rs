@@ -1,5 +1,5 @@
-//! Clocks with an offset, drifting clocks and stepped clocks, within the maximum skew and beyond
-//! it.
+//! Tests with clocks that have an offset, drift, jump or freeze. Within the maximum skew, leases
+//! must stay safe. Beyond it, the checker must notice the violation.
 
 use leasehold_sim::check::Invariant;
 
@@ -53,7 +53,9 @@ fn checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew() {
     run_scenario(&text.replace("clock-bound = \"10s\"", "clock-bound = '500ms'"));
 }
 
-/// The checker would find two servers.
+/// The node's monotonic clock stands still during the freeze, so by that clock its leases are still
+/// valid afterwards. The node is also cut off, so no driver can tell it the real time. It must
+/// still not serve these leases, or the checker would find two nodes that serve one partition.
 #[test]
 fn frozen_node_that_is_cut_off_does_not_serve_expired_leases() {
     let run = run_with_operations(&[
@@ -100,7 +102,7 @@ fn restart_of_the_only_driver_after_all_clocks_were_set_costs_no_lease() {
     let cluster = CLUSTER.replace("drivers = 2", "drivers = 1");
     for interval_ms in [5_000, 20_000] {
         for step in ["2s", "-2s", "700ms", "1h"] {
-            // The restarts cover the time between two renewals.
+            // Try five moments for the restart, spread evenly over the time between two renewals.
             for at_ms in (0..5).map(|fifth| 30_400 + fifth * interval_ms / 10) {
                 let run = run_scenario(&format!(
                     "lease-interval = '{interval_ms}ms'\n{cluster}\
@@ -108,7 +110,9 @@ fn restart_of_the_only_driver_after_all_clocks_were_set_costs_no_lease() {
                      [[operation]]\nat = '{at_ms}ms'\ndo = 'restart-driver'\ndown = '100ms'\n"
                 ));
                 run.assert_no_elections_after(10.0);
-                // The step itself can interrupt a node for a heartbeat interval.
+                // When a node's wall clock jumps, the node can stop serving until the next
+                // heartbeat from the driver, at most 250 ms later. That happens even without the
+                // restart, so allow an interruption of that length.
                 run.assert_served_within(0.26);
             }
         }

@@ -1,4 +1,5 @@
-//! Commands at two drivers, and a store that loses the cluster record.
+//! Tests the commands that change the cluster record, such as creating a table or draining a node,
+//! when two drivers get commands at once, or when the store loses or refuses the cluster record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 use leasehold_sim::check::Checker;
 
-/// Runs operations for a minute, after which all groups must be served. Returns the stored record.
+/// Runs a small cluster with these operations for a minute, and asserts that all partitions are
+/// served at the end. Returns the content of the stored cluster record.
 fn stored_after(operations: &[&str]) -> Catalog {
     let mut scenario = Scenario::parse("tables = 2\npartitions = 5\ndrivers = 2").unwrap();
     scenario.operations = operations

@@ -1,4 +1,5 @@
-//! Drivers crash at each step of their work, pause, and believe that they are still active.
+//! Tests the takeover by a standby when the active driver crashes at any step of its work, is
+//! paused, or can't store its batches.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_sim::cluster::event::ClusterEvent;
@@ -66,7 +67,8 @@ fn paused_driver_steps_down_after_it_was_replaced() {
     run.assert_no_elections_after(30.0);
 }
 
-/// Meanwhile no driver can renew, so the expired leases are no violation.
+/// From 10 s to 50 s, the active driver can't store batches and the standby reaches no node. No
+/// driver can renew leases in that time, so the checker must not report the outage as a violation.
 #[test]
 fn standby_that_reaches_no_node_takes_over_when_it_does_again() {
     let run = run_with_operations(&[
@@ -80,14 +82,17 @@ fn standby_that_reaches_no_node_takes_over_when_it_does_again() {
 #[test]
 fn driver_that_stores_heartbeats_but_no_batches_is_replaced() {
     let run = run_with_operation("do = 'block-batches'\ntarget = 'driver1'\nfor = '40s'");
-    // After two lease intervals without a stored batch the driver sends no more heartbeats.
+    // After two lease intervals without a stored batch, the driver stops its heartbeats, so that
+    // the standby can take over.
     let active = run.active_after(2, 30.0).unwrap();
     assert!((40.0..48.0).contains(&active), "{active}");
     run.assert_recovered(10.0 + 6.0);
 }
 
-/// The driver does not learn that the first process has ended, and its own clock has missed most of
-/// the life of the second one.
+/// If two processes claim to be the same node, the driver refuses the one that started earlier.
+/// Here node1 restarts while the driver is frozen, which also stops the driver's monotonic clock.
+/// If the driver ignored the frozen time when it computes the start of node1's new process, that
+/// process would seem to have started before the old one, and would be refused.
 #[test]
 fn node_that_has_restarted_during_a_freeze_of_the_driver_is_not_dismissed() {
     let run = run_scenario(

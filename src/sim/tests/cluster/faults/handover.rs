@@ -1,4 +1,6 @@
-//! Planned moves, even shares, and nodes that come and go.
+//! Tests the planned moves of leases when nodes are drained, stopped, added or removed. A handover
+//! must interrupt a partition only for milliseconds, and the nodes must end up with even *shares*,
+//! which means with about the same number of leases.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::lease::Lease;
@@ -10,7 +12,8 @@ use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with};
 
-/// Runs 300 groups for three minutes.
+/// Runs a cluster with 300 partitions and two drivers for three minutes. Each operation is the
+/// content of an inline TOML table.
 fn simulate(nodes: u32, settings: &str, operations: &[&str]) -> RecordedRun {
     let operations: Vec<_> = operations
         .iter()
@@ -23,12 +26,13 @@ fn simulate(nodes: u32, settings: &str, operations: &[&str]) -> RecordedRun {
     ))
 }
 
+/// The number of accepted leases of each node, from node1 on, `at` seconds after the start.
 fn shares<const N: usize>(run: &RecordedRun, at: f64) -> [usize; N] {
     std::array::from_fn(|index| run.lease_count(&format!("node{}", index + 1), at))
 }
 
-fn longest_gap_ms(run: &RecordedRun) -> u64 {
-    run.longest_gap().millis()
+fn longest_interruption_ms(run: &RecordedRun) -> u64 {
+    run.longest_interruption().millis()
 }
 
 fn outages(run: &RecordedRun) -> usize {
@@ -52,17 +56,22 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
             &[&format!("at = '20300ms', {operation}")],
         );
         assert!(
-            (1..=30).contains(&longest_gap_ms(&run)),
+            (1..=30).contains(&longest_interruption_ms(&run)),
             "{operation}: {}",
-            longest_gap_ms(&run)
+            longest_interruption_ms(&run)
         );
         assert_eq!(outages(&run), 0, "{operation}");
         assert_eq!(run.result.measures.unserved.count(), 0, "{operation}");
     }
 }
 
-/// With slow links a Done crosses the batch with the next leases. While most leases end, theirs is
-/// the common expiration.
+/// The driver considers a node *stalled* if the node's reports suggest that renewals don't reach
+/// it. This test checks that handovers never cause that diagnosis. They could in two ways:
+///
+/// * On a slow link, a node can report that its old leases have ended while the batch with its new
+///   leases is still on its way to it.
+/// * Leases that are being handed over are not renewed. If that applies to most leases, the common
+///   expiration of the batch stops advancing, although the node receives every batch.
 #[test]
 #[ignore = "slow"]
 fn planned_moves_make_no_node_look_stalled() {
@@ -96,7 +105,7 @@ fn a_running_request_delays_the_handover_until_the_skew_has_passed() {
         "at = '21s', do = 'drain-node', node = 'node2'",
     ];
     let run = simulate(3, "", &operations);
-    assert!((500..600).contains(&longest_gap_ms(&run)));
+    assert!((500..600).contains(&longest_interruption_ms(&run)));
 }
 
 #[test]
@@ -199,7 +208,7 @@ fn with_leases_of_500_ms_a_crash_costs_less_than_a_second() {
             settings,
             &[&format!("at = '{at}ms', do = 'crash-node', node = 'node2'")],
         );
-        assert!((250..1_000).contains(&longest_gap_ms(&run)));
+        assert!((250..1_000).contains(&longest_interruption_ms(&run)));
         assert_eq!(run.result.measures.expiries, 0);
     }
 }
@@ -267,7 +276,7 @@ fn leases_leave_a_node_while_its_service_is_down() {
     assert_eq!(shares(&run, 26.5), [150, 0, 150]);
     assert_eq!(shares(&run, 69.0), [225, 0, 225]);
     assert_eq!(shares(&run, 80.0), [150, 150, 150]);
-    assert!(longest_gap_ms(&run) <= 30);
+    assert!(longest_interruption_ms(&run) <= 30);
     let causes: Vec<_> = run
         .result
         .measures
@@ -284,17 +293,22 @@ fn no_lease_moves_if_all_services_are_down() {
     run.assert_no_elections_after(10.0);
 }
 
-/// The checker would find a Done before the deadline of a request.
+/// A *timed request* is a request that keeps its guard until the guard's deadline, and then ends by
+/// itself. The holder must not send Done for the lease before that deadline, which the checker
+/// verifies. This test asserts that the handover still interrupts the partition for less than 30
+/// ms.
 #[test]
 fn timed_requests_hardly_delay_a_handover() {
     let operations = [
         "at = '10s', every = '100ms', do = 'timed-requests', node = 'node2'",
         "at = '21s', do = 'drain-node', node = 'node2'",
     ];
-    assert!(longest_gap_ms(&simulate(3, "", &operations)) < 30);
+    assert!(longest_interruption_ms(&simulate(3, "", &operations)) < 30);
 }
 
-/// With this limit, the search for even shares reads 80 of the 300 leases at a tick.
+/// With `wave-moves = 10`, a new node must get its 75 of the 300 leases in waves of at most 10. The
+/// setting also makes the driver examine only 80 leases per tick when it looks for leases to move,
+/// so the test covers a search that takes several ticks.
 #[test]
 fn leases_move_to_a_new_node_in_waves() {
     let run = simulate(
@@ -310,15 +324,18 @@ fn leases_move_to_a_new_node_in_waves() {
             .filter_map(|change| change.old.as_ref().zip(change.new.as_ref()));
         pairs.filter(|(old, new)| old.start != new.start).count()
     });
-    // A wave for moved replicas and one for even shares can end together.
+    // Up to 20 leases can move in one batch, because two waves of 10 can end together: one for
+    // partitions whose replicas have moved, and one that evens out the number of leases per node.
     let largest = moved.max().unwrap();
     assert!((10..=20).contains(&largest), "{largest}");
     assert!((74..=76).contains(&run.lease_count("node4", 179.0)));
     run.assert_served_within(0.1);
 }
 
-/// Each partition of the node needs its new replica before its lease expires, and there are 60
-/// slices of replicas.
+/// The stopping node has the only replica of its partitions, so the driver must give each of them a
+/// replica on another node before the lease expires. With `wave-moves = 5`, the driver computes
+/// replicas for only 5 of the 300 partitions at a time (a *slice*). If it waited for its next tick
+/// after each of the 60 slices, the leases would expire first.
 #[test]
 fn slices_of_replicas_do_not_delay_the_stop_of_a_node() {
     let stop = "at = '30s', do = 'stop-node', node = 'node1', down = '2m'";

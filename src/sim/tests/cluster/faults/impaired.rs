@@ -1,4 +1,6 @@
-//! A process is up, but can't do its work. Another one takes over, unless it has the same fault.
+//! Tests with a node or a driver that is running but can't do its work, for example because its
+//! link is slow or cut in one direction. Another process must take over that work, unless it has
+//! the same problem.
 
 use std::time::Duration;
 
@@ -17,7 +19,9 @@ fn takeovers(run: &RecordedRun) -> usize {
 
 #[test]
 fn holder_that_gets_no_renewals_loses_its_leases() {
-    // With the long time, the node is stalled before it leaves the topology.
+    // node1 can send but not receive. With a detection time of 20 s, the driver sees from node1's
+    // reports that the renewals don't arrive, and emits one `Stalled` event. With 1 s, the driver
+    // considers node1 down before that, and emits none.
     for (detection, stalls) in [("1s", 0), ("20s", 1)] {
         let run = run_with_cut(detection, "node1");
         assert_eq!(
@@ -113,7 +117,9 @@ fn equally_slow_drivers_do_not_replace_each_other() {
     for delay in ["1s", "1900ms", "2100ms", "4s"] {
         let slow_store = format!("at = '10s'\ndo = 'slow-store'\ndelay = '{delay}'\nfor = '40s'");
         for fault in [slow_replies("drivers", delay), slow_store] {
-            // The begin or the end of the fault can cause one: the standby sees heartbeats late.
+            // One takeover is allowed. When the delay suddenly begins or ends, the standby can see
+            // a long pause between two heartbeats of the active driver, and conclude that it has
+            // failed.
             let run = run_with_operations(&[&fault]);
             assert!(takeovers(&run) <= 1, "{fault}: {}", takeovers(&run));
         }

@@ -1,4 +1,6 @@
-//! Tables and batches that are too large for the store.
+//! Tests a cluster whose batches become too large for its store. If the driver knows the store's
+//! limit, it must refuse tables that don't fit. If it does not, it must still keep the existing
+//! leases alive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +21,11 @@ use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{EventLog, RecordedRun, run_on};
 
-/// The size of the largest batch that a [`HiddenLimit`] takes.
+/// The size of the largest batch that a [`HiddenLimit`] store accepts.
 const MAX_BATCH_BYTES: usize = 600;
 
-/// A store that does not report its limit, like an etcd that has restarted with a lower one.
+/// A store that refuses batches above [`MAX_BATCH_BYTES`], but does not announce that limit to the
+/// driver. It behaves like an etcd that was restarted with a lower limit.
 struct HiddenLimit {
     store: MemoryStore,
     /// The revision from which the limit applies.
@@ -82,7 +85,8 @@ impl CrashableStore for HiddenLimit {
     }
 }
 
-/// A scenario with tables of 100 partitions.
+/// Builds the text of a scenario that runs for two minutes, with two drivers and 100 partitions per
+/// table.
 fn scenario(settings: &str, operations: &[&str]) -> String {
     let mut text = format!("duration = '2m'\npartitions = 100\ndrivers = 2\n{settings}\n");
     for operation in operations {
@@ -91,7 +95,8 @@ fn scenario(settings: &str, operations: &[&str]) -> String {
     text
 }
 
-/// When a batch was last too large, seconds.
+/// When a driver last reported that a batch was too large for the store, in seconds since the
+/// start. `None` if that never happened.
 fn last_refusal(run: &RecordedRun) -> Option<f64> {
     let mut events = run.log.events.iter();
     let last = events.rfind(|(_, event)| {
@@ -145,7 +150,8 @@ fn batches_that_fit_only_as_columnar_are_stored_so() {
 #[test]
 fn leases_without_room_for_a_snapshot_outlast_a_takeover_and_can_be_dropped() {
     for layout in ["full", "delta"] {
-        // Even one bit for each dropped lease is above the limit.
+        // Dropping 59 tables removes 5,900 leases. Even at one bit for each lease, a single batch
+        // with all these removals would exceed the limit of 600 bytes.
         let text = scenario(
             &format!("tables = 60\nlayout = '{layout}'"),
             &[
@@ -197,7 +203,8 @@ fn tables_above_an_unknown_limit_cost_no_old_lease() {
         "tables = 1",
         &["at = '30s'\ndo = 'create-tables'\ncount = 200"],
     );
-    // The checker would demand that the new tables are served too.
+    // This test runs without the checker, which would demand that the new tables are served too,
+    // although their leases don't fit into the store.
     let mut simulation = Simulation::new(Scenario::parse(&text).unwrap(), limit_from(0)).unwrap();
     let mut log = EventLog::default();
     simulation

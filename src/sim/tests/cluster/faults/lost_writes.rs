@@ -1,4 +1,6 @@
-//! The store loses acknowledged writes: it is restored from a backup, or its keys are deleted.
+//! Tests with a store that loses acknowledged writes, because it is restored from a backup, or its
+//! keys are deleted or damaged. The driver must notice the loss, wait for the leases that it can't
+//! know, and then get all partitions served again.
 
 use std::time::Duration;
 
@@ -30,8 +32,9 @@ fn loss_is_reported_and_serving_is_back_within_15_s() {
     }
 }
 
-/// The other write gets the revision of the driver's lost batch. The checker would find that the
-/// driver overwrites it.
+/// The restore erases the driver's last batch, and another writer then stores a batch that gets the
+/// same revision. If the driver took that batch for its own, it would overwrite it, and the checker
+/// would report a lost update.
 #[test]
 fn write_after_a_restore_is_not_taken_for_the_lost_batch() {
     for layout in ["full", "delta"] {
@@ -47,7 +50,9 @@ fn write_after_a_restore_is_not_taken_for_the_lost_batch() {
     }
 }
 
-/// The checker would find two servers of a group, or a fencing token that goes back.
+/// Both drivers restart and the store loses leases, while node1 is cut off and still serves under
+/// them. If the new driver did not wait for these leases to expire, the checker would find two
+/// nodes that serve one partition, or a fencing token that goes back.
 #[test]
 fn restarted_driver_waits_for_the_leases_of_a_node_that_is_cut_off() {
     for loss in LOSSES {
@@ -62,7 +67,10 @@ fn restarted_driver_waits_for_the_leases_of_a_node_that_is_cut_off() {
     }
 }
 
-/// With a slow store, the next batch would come too late.
+/// After a takeover, the driver writes an extra batch, even if no renewal is due. The nodes'
+/// replies to it confirm that they know the driver's new term. This test checks that the extra
+/// batch also renews the leases. Otherwise the renewal would have to wait for that write, and with
+/// a slow store it would come too late.
 #[test]
 fn batch_for_a_confirmation_renews_the_leases() {
     let run = run_scenario(
@@ -81,7 +89,9 @@ fn batch_for_a_confirmation_renews_the_leases() {
     }
 }
 
-/// The worst moment is just before a renewal, which has to wait for a whole takeover.
+/// If the key that stores the epoch is deleted, the store accepts no renewal until a driver has
+/// begun a new epoch. That must happen before the leases expire. The time is shortest if the key is
+/// deleted just before a renewal is due, so the test tries moments throughout one renewal interval.
 #[test]
 fn deleted_epoch_interrupts_no_partition() {
     for at in (30_100..32_600).step_by(250) {
@@ -91,7 +101,7 @@ fn deleted_epoch_interrupts_no_partition() {
              network = {{ store-latency = '50ms' }}
              operation = [{{ at = '{at}ms', do = 'delete-keys', prefix = 'lease/epoch' }}]"
         ));
-        assert_eq!(run.longest_gap(), Duration::ZERO, "at {at} ms");
+        assert_eq!(run.longest_interruption(), Duration::ZERO, "at {at} ms");
     }
 }
 
@@ -113,8 +123,10 @@ fn new_cluster_does_not_wait() {
     );
 }
 
-/// The store forgets a node that is cut off and holds leases. All other processes restart, so none
-/// knows of it.
+/// The store is restored to a time before the node `late` joined, while that node is cut off and
+/// still holds leases. All other processes restart, so none of them remembers `late`. The driver
+/// must still wait until the leases of `late` have expired, before other nodes serve these
+/// partitions.
 #[test]
 fn restarted_driver_waits_for_a_holder_that_no_process_knows() {
     let run = run_scenario(
@@ -153,7 +165,9 @@ fn cold_start_takes_less_than_15_s() {
     }
 }
 
-/// A takeover would begin a whole wait.
+/// The standby sees no heartbeats while the store is unreachable, but must not conclude that the
+/// active driver has failed. A takeover would lengthen the outage, because a new driver first waits
+/// until all leases that it may not know have expired.
 #[test]
 fn standby_does_not_take_over_because_the_store_was_away() {
     for fault in [
@@ -181,7 +195,10 @@ fn leases_that_lapse_during_a_short_stall_are_served_again() {
     run.assert_served_within(0.5);
 }
 
-/// The renewal arrives after the leases have lapsed, and in the term of another driver.
+/// The active driver crashes, and the first renewal of the next driver is held up until the leases
+/// have lapsed. The nodes were therefore not serving these leases when the new driver's term began,
+/// which makes them *stale*. A node never serves a stale lease again, so the driver must grant new
+/// leases for all partitions.
 #[test]
 fn stale_leases_are_replaced_and_recorded_as_an_outage() {
     let run = run_with_operations(&[

@@ -1,4 +1,5 @@
-//! Messages are lost, duplicated, reordered and delayed, in one direction or both.
+//! Tests that the cluster keeps or regains its leases when the network loses, duplicates, reorders
+//! or delays messages, in one direction or in both.
 
 use crate::recorded_run::{
     RecordedRun, run_with_operation, run_with_operations, run_with_watchers,
@@ -6,8 +7,8 @@ use crate::recorded_run::{
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'\ncount = 2";
 
-/// Creates 10 groups during a fault. Returns the longest time that one of them waited for its first
-/// lease, in seconds.
+/// Starts a fault at 30 s, and creates 10 partitions at 31 s. Returns the run, and the longest time
+/// in seconds that any partition has waited until it was first served.
 fn create_tables_during(run: fn(&[&str]) -> RecordedRun, fault: &str) -> (RecordedRun, f64) {
     let run = run(&[&format!("at = '30s'\n{fault}"), CREATE_TABLES]);
     let max_wait = run

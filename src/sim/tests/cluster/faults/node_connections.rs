@@ -1,5 +1,5 @@
-//! Nodes that get their leases in packets from the driver: corrupted packets, lost connections,
-//! nodes that stop, upgrades and rollbacks.
+//! Tests the connections over which nodes get their leases from the drivers: corrupted packets,
+//! lost connections, nodes that stop, and upgrades and rollbacks of the packet version.
 
 use std::time::Duration;
 
@@ -82,8 +82,9 @@ fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
          [[operation]]\nat = '30s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n\
          [[operation]]\nat = '90s'\ndo = 'upgrade'\nversion = 0\ndown = '300ms'\n"
     ));
-    // A driver that restarts at the same time as a node waits for the leases of its earlier
-    // incarnation.
+    // Allow 6.5 s without a lease, because the upgrade can restart a driver and a node at the same
+    // time. The driver must then wait until any lease of the node's previous process has expired,
+    // before that partition can be served again.
     run.assert_recovered(6.5);
     assert_eq!(protocol_errors(&run), 0);
 }
@@ -99,8 +100,10 @@ fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
     }
 }
 
-/// driver1 loses node2 again and again while it is the standby. Later it prefers node1, which has
-/// failed less often.
+/// Each driver avoids giving leases to nodes that it has seen fail, and the two drivers can have
+/// seen different failures. Here only driver1, while it is the standby, loses its connection to
+/// node2 again and again. After it has taken over, it therefore prefers node1, even though node1
+/// then restarts three times. The checker must accept that choice.
 #[test]
 fn node_that_only_one_driver_has_lost_is_not_taken_for_reliable() {
     let run = run_scenario(

@@ -1,4 +1,5 @@
-//! Nodes crash, restart, pause, are slow, and leave the topology.
+//! Tests what happens to the leases of a node that crashes, restarts, pauses, is slow, or is
+//! wrongly considered down.
 
 use std::time::Duration;
 
@@ -8,8 +9,9 @@ use crate::recorded_run::{
     RecordedRun, run_with_operation, run_with_operations, run_with_watchers,
 };
 
-/// Longest time without a lease after the loss of a leaseholder, seconds: the old lease expires,
-/// and a new one is granted and accepted. The first candidate may decline.
+/// The longest time in seconds that these tests accept between the expiration of a failed holder's
+/// lease and the acceptance of the next lease. It leaves time for a second offer, in case the first
+/// node declines.
 const MAX_FAILOVER: f64 = 3.5;
 
 fn start_count(run: &RecordedRun, name: &str) -> usize {

@@ -1,4 +1,6 @@
-//! Nodes that never come back, or come back after they were replaced.
+//! Tests the replacement of nodes. If a node has been down for the time `replace-after`, the driver
+//! gives its replicas to other nodes. These tests check when that happens, how the downtime is
+//! counted across restarts of the driver, and what happens if the node returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,9 @@ use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 use leasehold_sim::check::Checker;
 
-/// The state of node1 at each of these seconds, and whether all partitions are served.
+/// Runs a cluster with these settings and operations under the checker. For each time in `seconds`,
+/// which count from the start, it returns the membership state of node1 and whether all partitions
+/// are served.
 fn states<const N: usize>(
     settings: &str,
     operations: &[&str],
@@ -214,7 +218,8 @@ fn nodes_with_new_names_replace_a_cluster_that_has_long_been_down() {
     );
 }
 
-/// The checker compares the replicas with the zones.
+/// The test has no assertion of its own about the replicas, because the checker verifies throughout
+/// the run that they are spread over the availability zones.
 #[test]
 fn replicas_stay_spread_while_nodes_join_and_are_replaced() {
     let settings = "nodes = 5\nreplace-after = '10s'\n\
@@ -224,7 +229,9 @@ fn replicas_stay_spread_while_nodes_join_and_are_replaced() {
     assert_eq!(states(settings, &operations, [200]), [(Forgotten, true)]);
 }
 
-/// Commands arrive as fast as the store can write, so each reply brings a new cluster record.
+/// Settings in which a table is created every 100 ms, and each write to the store also takes 100
+/// ms. Each new table changes the cluster record, so the driver always has a write of the cluster
+/// record in progress.
 const BUSY: &str = "replicas = 1\nreplace-after = '20s'\nstore-latency = '100ms'\n\
     operation = [{ at = '5s', every = '100ms', do = 'create-tables', partitions = 1 }]";
 

@@ -1,4 +1,6 @@
-//! The store crashes, stalls, is slow, full or corrupted, and has other writers.
+//! Tests with a store that crashes, stalls, is slow or full, returns corrupted data, or is also
+//! written by another program. Some tests disturb the watches through which Ignite's nodes get
+//! their leases.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::tracker::tracker_events;
@@ -8,18 +10,20 @@ use crate::recorded_run::{
     CLUSTER, RecordedRun, run_scenario, run_with_operation, run_with_operations, run_with_watchers,
 };
 
-/// Asserts that all 20 leases expired after 30 s and were granted again.
+/// Asserts that all 20 leases expired and were granted again later than 30 s into the run, and that
+/// no partition was without a lease for more than `max_unleased` seconds.
 #[track_caller]
-fn assert_all_leases_replaced(run: &RecordedRun, max_gap: f64) {
+fn assert_all_leases_replaced(run: &RecordedRun, max_unleased: f64) {
     let (elected, expired) = run.elections_after(30.0);
     assert_eq!((elected.len(), expired.len()), (20, 20));
-    run.assert_recovered(max_gap);
+    run.assert_recovered(max_unleased);
 }
 
 #[test]
 fn cluster_recovers_when_the_store_loses_unsynced_writes() {
     let slow = "at = '30s'\ndo = 'slow-store'\ndelay = '400ms'\nfor = '25s'";
-    // Each crash hits a heartbeat or a batch that is being synced.
+    // The store is slow and the crashes are frequent, so that they hit heartbeats or batches that
+    // are written but not yet synced to disk.
     let crash = "at = '31200ms'\nevery = '2100ms'\ndo = 'crash-store'\ndown = '300ms'";
     let run = run_with_operations(&[slow, crash]);
     let crashes = &run.log.store_crashes;
@@ -41,7 +45,9 @@ fn slow_store_reduces_the_renewal_margin_and_costs_no_lease() {
 fn leases_expire_only_if_the_store_stalls_for_longer_than_a_lease() {
     run_with_operation("do = 'stall-store'\nfor = '1500ms'").assert_no_elections_after(30.0);
     let long = run_with_operation("do = 'stall-store'\nfor = '8s'");
-    // After so long, another driver may have granted leases that the store has lost.
+    // Allow 6 s without a lease for the stall itself, and 6 s more for a wait after it. The driver
+    // can't tell such a long stall from the restore of a backup, which could have erased leases. So
+    // it lets no new lease be served until any erased lease would have expired.
     assert_all_leases_replaced(&long, 6.0 + 6.0);
 }
 
@@ -60,7 +66,10 @@ fn store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease() 
         "do = 'crash-store'\ndown = '1900ms'",
         "do = 'fill-store'\nfor = '1900ms'",
     ] {
-        // Each phase of a renewal. A time-out or a standby would hide a late repetition.
+        // Start the fault at ten moments of one renewal interval. No lease may be lost, which
+        // requires that the driver promptly repeats a failed write. The write would also be
+        // repeated after a time-out, or by a standby that takes over. To rule these out, the
+        // time-out is 20 s, and one of the runs has no standby.
         for at in (30_000..32_500).step_by(250) {
             for drivers in ["drivers = 1", "drivers = 2"] {
                 let cluster = CLUSTER.replace("drivers = 2", drivers);
@@ -80,7 +89,8 @@ fn driver_adopts_the_batch_of_another_writer() {
     assert!(run.result.measures.conflicts > 3);
     let conflicts = run.driver_event_times(1, |event| *event == DriverEvent::WriteConflict);
     assert!(!conflicts.is_empty());
-    // The other writer denies some leases, so they expire.
+    // The other writer marks some leases as not to be renewed, so these expire and must be granted
+    // again.
     let (elected, expired) = run.elections_after(5.0);
     assert!(!expired.is_empty());
     assert_eq!(elected.len(), expired.len());
@@ -97,8 +107,9 @@ fn lost_acknowledgements_cost_no_lease() {
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'";
 
-/// The longest time from the creation of the tables until the tracker of a node had an event,
-/// seconds.
+/// Measures how late a node hears of the leases of new tables. Returns the seconds from the
+/// creation of the tables until the last time that the node with this index learned of a lease that
+/// began or ended. (Ignite calls the part of a node that watches the leases its *tracker*.)
 fn max_tracker_delay(run: &RecordedRun, node: usize) -> f64 {
     let mut created = None;
     let mut max = 0.0_f64;
@@ -154,7 +165,8 @@ fn corrupted_reads_are_repeated_and_cost_no_lease() {
     let run = run_with_operation("do = 'corrupt-reads'\ncount = 3");
     assert_eq!(run.log.decode_errors, 3);
     run.assert_no_elections_after(30.0);
-    // The standby reads the leases during its takeover.
+    // In this second run, the corrupted reads hit the standby, which reads the leases during its
+    // takeover.
     let run = run_with_operations(&[
         "at = '30s'\ndo = 'crash-driver'\ndown = '30s'",
         "at = '30s'\ndo = 'corrupt-reads'\ncount = 3",
@@ -171,7 +183,7 @@ fn drivers_halt_and_overwrite_nothing_if_all_reads_are_corrupted() {
     ));
     let is_halted = |event: &DriverEvent| matches!(event, DriverEvent::Halted(_));
     for driver in [1, 2] {
-        // It halts again after each restart.
+        // A halted driver is restarted, reads corrupted data again, and so halts more than once.
         assert!(run.driver_event_times(driver, is_halted).len() > 1);
     }
     assert!(run.log.updates.last().unwrap().0 < 31.0);

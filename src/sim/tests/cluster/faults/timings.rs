@@ -1,11 +1,14 @@
-//! Timings that change in a running cluster.
+//! Tests that the lease interval and the other timings can be changed in a running cluster without
+//! an interruption, even if the driver fails during the change.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_scenario};
 
-/// Leases of 1 s become 25 times as long at 10 s, and short again at 40 s.
+/// Runs a cluster with a lease interval of 1 s. The interval is changed to 25 s at second 10 of the
+/// run, and back to 1 s at second 40. `fault` is a further operation as an inline TOML table, or is
+/// empty.
 fn run(drivers: u32, fault: &str) -> RecordedRun {
     run_scenario(&format!(
         "duration = '100s'

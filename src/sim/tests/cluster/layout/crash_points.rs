@@ -1,5 +1,6 @@
-//! A process can crash after any revision. The leases of each revision can be read from the
-//! snapshot and contiguous deltas, without older revisions.
+//! Tests that the stored leases are complete at every revision, because a process can crash after
+//! any of them. The snapshot and the deltas that exist at a revision must be enough to read the
+//! leases, without any older revision.
 
 use leasehold_format::model::diff::diff;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
@@ -97,13 +98,16 @@ fn steady_leases_need_no_snapshot_and_share_their_rows() {
     assert!(rest.len() > 15, "{}", rest.len());
     let snapshot = store.get(BATCH_KEY, None).unwrap().unwrap();
     assert!(snapshot.mod_revision <= rest[1].revision);
-    // A single driver commits nothing between its renewals.
+    // Without a standby, the driver writes no separate heartbeats, so consecutive renewals have
+    // consecutive revisions.
     assert!(
         rest[1..]
             .windows(2)
             .all(|pair| pair[1].revision == pair[0].revision + 1)
     );
-    // The first renewal may have aligned the expirations.
+    // A batch that only renews must not copy the leases, but share their memory with the previous
+    // batch. The first renewal after a change is exempt, because it can still modify leases to give
+    // them all the same expiration.
     for pair in rest[1..].windows(2) {
         assert!(pair[1].batch.shares_rows_with(&pair[0].batch));
     }

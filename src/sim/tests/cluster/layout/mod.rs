@@ -1,4 +1,4 @@
-//! Snapshots and deltas in the store: how they are written, read, watched and migrated.
+//! Tests how snapshots and deltas are written to the store, read back, and decoded from a watch.
 
 mod crash_points;
 mod requests;

@@ -1,5 +1,6 @@
-//! A driver's requests, executed on a store. A driver never overwrites the batch of another one,
-//! with snapshots or deltas.
+//! Executes a driver's store requests by hand, without a driver, to test their conditions. Above
+//! all, a write must never overwrite a batch that its driver has not seen, whether it is a snapshot
+//! or a delta.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {
     execute(store, request)
 }
 
-/// The epoch that [`take_epoch`] has written at a revision.
+/// The epoch that a driver has after [`take_epoch`] was committed at this revision.
 fn epoch_of(revision: u64) -> Epoch {
     Epoch {
         revision,
@@ -55,7 +56,8 @@ fn epoch_of(revision: u64) -> Epoch {
     }
 }
 
-/// Returns a store with a snapshot and two deltas, and its epoch. The second delta only renews.
+/// Returns a store with a snapshot and two deltas, and the revision at which its epoch began. The
+/// first delta removes a lease, and the second only renews the leases.
 fn store_with_deltas() -> (MemoryStore, u64) {
     let store = MemoryStore::new();
     let StoreReply::Committed(epoch) = take_epoch(&store, 0) else {
@@ -76,7 +78,8 @@ fn state(store: &MemoryStore) -> StoredState {
 fn remove_lease(store: &MemoryStore, epoch: u64) {
     let known = state(store);
     let mut batch = known.delta_log.batch().clone();
-    // The last one, so that the dictionary keeps its order.
+    // The batch lists its holders in the order in which they first occur in its leases. Remove the
+    // last lease, because that can't change this order.
     batch.apply(&[(batch.rows().iter().last().unwrap().group(), None)].into());
     batch.set_common_expiration(batch.common_expiration().plus_millis(1));
     let reply = write_batch(
@@ -90,7 +93,8 @@ fn remove_lease(store: &MemoryStore, epoch: u64) {
     assert!(is_written(&reply), "{reply:?}");
 }
 
-/// Writes a renewal of the leases of a state.
+/// Writes a batch that renews the leases in `known`, as a driver would that believes `known` to be
+/// the stored state. If `known` has no leases, it writes those of two sample tables.
 fn renew(store: &MemoryStore, epoch: u64, known: StoredState, kind: RecordKind) -> StoreReply {
     let mut batch = known.delta_log.batch().clone();
     if batch.is_empty() {
@@ -133,7 +137,8 @@ fn write_request(
         naive_bytes: leasehold_format::codec::naive_size(&batch) as u64,
         delta_log: known.delta_log,
         changed,
-        // Each write has a time of its own.
+        // The time is part of the key of the size record, so it must differ for each write. Adding
+        // the store's revision ensures that.
         time: batch
             .common_expiration()
             .plus_millis(store.revision().unwrap()),
@@ -315,7 +320,8 @@ fn leases_of_another_release_are_not_overwritten() {
             let (store, epoch) = store_with_deltas();
             let known = state(&store);
             let mut value = store.get(&key, None).unwrap().unwrap().value.to_vec();
-            // Another version, with its checksum.
+            // Give the value an unknown format version and a matching checksum, so that it looks
+            // like the data of another release and not like damage.
             value[4] = 9;
             let checked = [&value[..checksum.start], &value[checksum.end..]].concat();
             value[checksum].copy_from_slice(&crc32fast::hash(&checked).to_le_bytes());
@@ -335,7 +341,9 @@ fn leases_of_another_release_are_not_overwritten() {
 fn only_the_active_driver_merges_old_size_records() {
     let (store, epoch) = store_with_deltas();
     let rows = || store.range(&Range::prefix(SIZE_PREFIX)).unwrap();
-    // A restored store has used the revision of this takeover again.
+    // `lost` imitates a driver that took over, after which a restore erased that takeover from the
+    // store. Another driver's takeover then got the same revision. So `lost` differs from the
+    // current epoch only in the id of the takeover.
     let lost = Epoch {
         revision: epoch,
         takeover: Some(takeover_by(2)),

@@ -1,4 +1,5 @@
-//! Simulates a small cluster that stores deltas, and returns its store.
+//! Helpers for the tests of snapshots and deltas. They simulate a small cluster to get a store with
+//! a realistic history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
 use leasehold_sim::{Observer, Simulation};
 
-/// Leases change: a node restarts, tables are created and dropped, leases are resigned.
+/// A small cluster that stores deltas, and whose leases keep changing: nodes restart, tables are
+/// created and dropped, and holders give up leases.
 pub(super) const SCENARIO: &str = r#"
 [cluster]
 tables = 6
@@ -67,7 +69,8 @@ pub(super) fn run_until_deltas() -> (MemoryStore, Vec<LeaseUpdate>) {
     with_deltas.next().unwrap()
 }
 
-/// Runs [`SCENARIO`]. Returns the store and all updates.
+/// Runs [`SCENARIO`] for this many seconds. Returns the store, and an update for each batch that
+/// was written to it.
 pub(super) fn run(seconds: u64) -> (MemoryStore, Vec<LeaseUpdate>) {
     run_scenario(SCENARIO, seconds)
 }
@@ -82,13 +85,14 @@ pub(super) fn run_scenario(scenario: &str, seconds: u64) -> (MemoryStore, Vec<Le
     (store, updates.0)
 }
 
-/// All watch events of the lease keys.
+/// Returns what a watch of the lease keys would have received since the first revision.
 pub(super) fn events(store: &MemoryStore) -> Vec<WatchEvent> {
     let mut watch = store.watch(LEASE_PREFIX, 1).unwrap();
     std::iter::from_fn(|| watch.next(Duration::ZERO).unwrap()).collect()
 }
 
-/// The delta in a watch event.
+/// If this watch event writes a delta, returns the change to that delta's key. Returns `None` if
+/// the event writes no delta, even if it deletes one.
 pub(super) fn delta(event: &WatchEvent) -> Option<&Change> {
     let is_delta =
         |change: &&Change| change.key.starts_with(DELTA_PREFIX) && change.entry.is_some();

@@ -1,4 +1,5 @@
-//! A watch decoder that gets a corrupted, missing or repeated delta reads the stored leases again.
+//! Tests `WatchDecoder`, which follows the stored leases by applying the deltas from a watch. If a
+//! delta is corrupted, missing or repeated, it must read the leases from the store again.
 
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, ReadError, delta_key};
@@ -7,7 +8,8 @@ use leasehold_metastorage::store::{Change, Metastorage, Op, WatchEvent};
 
 use super::support::{delta, events, run, run_until_deltas, write};
 
-/// Returns a decoder that has decoded all events except the last `count`, and these events.
+/// Returns a decoder that has decoded all watch events of the store except the last `count`,
+/// together with these remaining events.
 fn decoder_before_last(store: &MemoryStore, count: usize) -> (WatchDecoder, Vec<WatchEvent>) {
     let mut events = events(store);
     let rest = events.split_off(events.len() - count);
@@ -18,7 +20,7 @@ fn decoder_before_last(store: &MemoryStore, count: usize) -> (WatchDecoder, Vec<
     (decoder, rest)
 }
 
-/// Asserts that an event has the stored leases.
+/// Asserts that a decoded watch event contains the latest leases of the store, with their revision.
 #[track_caller]
 fn assert_has_stored_leases(store: &MemoryStore, event: &WatchedRevision) {
     let state = records::read(store, None).unwrap().unwrap();
@@ -27,14 +29,15 @@ fn assert_has_stored_leases(store: &MemoryStore, event: &WatchedRevision) {
     assert_eq!(update.revision, state.revision);
 }
 
-/// The number of events since the last delta, including it.
+/// Counts the watch events at the end of the store's history, starting with the last event that
+/// writes a delta.
 fn count_from_last_delta(store: &MemoryStore) -> usize {
     let events = events(store);
     let last = events.iter().rposition(|event| delta(event).is_some());
     events.len() - last.unwrap()
 }
 
-/// Changes the deltas in a watch event.
+/// Returns a copy of a watch event in which `alter` was applied to the bytes of each delta.
 fn alter_delta(event: &WatchEvent, alter: impl Fn(&mut Vec<u8>)) -> WatchEvent {
     let mut event = event.clone();
     for change in &mut event.changes {
@@ -61,7 +64,8 @@ fn corrupted_delta_triggers_a_reread() {
             .unwrap();
         assert!(decoded.reread_reason.is_some(), "byte {byte}");
         assert_has_stored_leases(&store, &decoded);
-        // Later events that the reread has covered are skipped.
+        // Because of the corrupted delta, the decoder has read the latest leases directly from the
+        // store. The events in `rest` are not newer than that read, so it must ignore them.
         for event in &rest {
             let decoded = decoder.decode(&store, event).unwrap();
             assert!(decoded.update.is_none() && decoded.reread_reason.is_none());
@@ -94,12 +98,14 @@ fn repeated_delta_is_not_applied_twice() {
     let (mut decoder, rest) = decoder_before_last(&store, count_from_last_delta(&store));
     decoder.decode(&store, &rest[0]).unwrap();
     assert!(decoder.decode(&store, &rest[0]).unwrap().update.is_none());
-    // The same delta under a later revision.
+    // If the delta that was just applied arrives again with a later revision, the decoder must read
+    // the store again.
     let mut repeated = rest[0].clone();
     repeated.revision += 1000;
     let decoded = decoder.decode(&store, &repeated).unwrap();
     assert!(decoded.reread_reason.is_some());
-    // The same delta under the next key.
+    // The decoder must also read the store again if the repeated delta arrives under the key of the
+    // next delta.
     let (mut decoder, _) = decoder_before_last(&store, count_from_last_delta(&store) - 1);
     let state = records::read(&store, Some(rest[0].revision))
         .unwrap()

@@ -46,7 +46,8 @@ impl<S: Metastorage> Metastorage for RelativeRevisions<S> {
     }
 
     fn compacted_revision(&self) -> Result<Revision, StoreError> {
-        // Earlier compactions belong to other cases.
+        // A compaction from before `begin` was made by another test case on the same server, and
+        // shows as 0.
         Ok(self.store.compacted_revision()?.saturating_sub(self.begin))
     }
 
@@ -71,7 +72,7 @@ impl<S: Metastorage> Metastorage for RelativeRevisions<S> {
 
     fn invoke(&self, mut transaction: Transaction) -> Result<Outcome, StoreError> {
         for condition in &mut transaction.conditions {
-            // Revision 0 means that the key is missing.
+            // In a condition, revision 0 means that the key is missing, so it is not shifted.
             if let Condition::ModRevision(_, revision @ 1..) = condition {
                 *revision += self.begin;
             }

@@ -139,7 +139,8 @@ fn requests_and_watches_share_one_login_with_the_present_password() {
             .parse::<u32>()
             .unwrap()
     };
-    // Each of these makes the token invalid.
+    // Each round makes the store's token invalid, so that it must log in again. The first enables
+    // authentication, and the second creates the user anew with another password.
     for (password, before) in [
         ("old", &[][..]),
         ("new", &["--user root:old auth disable", "user delete root"]),

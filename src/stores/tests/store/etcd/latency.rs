@@ -34,7 +34,8 @@ fn latency_jump_costs_no_connection() {
     let etcd = Etcd::start(&[]);
     let proxies = [Proxy::start(&etcd.endpoint(0))];
     let (store, mut watch) = open_and_watch(&etcd, &proxies);
-    // Without its open connections the store would fail.
+    // New connections hang from here on, so the test fails if the store gives up its open ones when
+    // the latency jumps.
     proxies[0].hold_new_connections();
     proxies[0].set_reply_delay(Duration::from_millis(1_400));
     assert_eq!(watch.next(Duration::from_secs(3)), Ok(None));
@@ -67,7 +68,8 @@ fn open_and_watch(etcd: &Etcd, proxies: &[Proxy]) -> (EtcdStore, Box<dyn Watch>)
         .collect();
     let address = format!("etcd://{}/jump", members.join(","));
     let store = etcd.open_with(&EtcdOptions {
-        // Beyond the end of the test: no keep-alive closes a connection.
+        // Pings have this time-out too. It is longer than the test, so an unanswered ping never
+        // closes a connection.
         timeout: TIMEOUT * 2,
         ..EtcdOptions::new(address.parse().unwrap())
     });

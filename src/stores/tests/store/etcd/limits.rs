@@ -22,7 +22,7 @@ fn request_limit_is_detected() {
         let store = etcd.open("limit");
         assert_eq!(store.max_write_bytes(), expected);
         put(&store, "a", &vec![1; expected as usize - 200]).unwrap();
-        // With 0, the value is below the limit, but the whole request is not.
+        // If `over` is 0, the value is just below the limit, but the whole request is above it.
         for over in [1_000_000, 0, 3_000_000] {
             let refused = put(&store, "a", &vec![2; expected as usize - 1 + over]);
             let Err(StoreError::TooLarge { size, limit, .. }) = &refused else {
@@ -47,8 +47,8 @@ fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
     let etcd = Etcd::start(&[]);
     let store = etcd.open("long");
     let key = |number: usize| format!("{number:04}").into_bytes().into();
-    // Exceeds 128 operations per transaction, the page size of the store, and gRPC's default of
-    // 4 MB.
+    // Each transaction exceeds etcd's limit of 128 operations. Reading all keys afterwards takes
+    // several pages, and exceeds gRPC's default limit of 4 MB for a reply.
     for part in 0..3 {
         let value = vec![part; 1_000];
         let puts = (0..1_000)
@@ -112,8 +112,8 @@ fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
     let usage = || store.quota_usage().unwrap();
     assert_eq!(usage().quota_bytes, 16 << 20);
     assert!(!usage().needs_compaction());
-    // Small values: each commit of etcd copies the page with the last ones, and large copies would
-    // fill the quota.
+    // The values are moderately small, because each commit of etcd copies the page with the newest
+    // values. Copies of large values would fill the quota.
     for _ in 0..100 {
         put(&store, "a", &[7; 100_000]).unwrap();
     }
@@ -173,7 +173,8 @@ fn compaction_between_large_values_of_another_user_stays_below_the_quota() {
     let revision = ours.revision().unwrap();
     eventually("the history is compacted", || ours.compact(revision));
     assert_eq!(ours.compacted_revision(), Ok(revision));
-    // This returns only when etcd has finished the earlier compactions.
+    // A physical compaction returns only when etcd has finished the earlier ones. The write after
+    // it then shows that they have not filled the quota.
     let next = put(&ours, "heartbeat", b"").unwrap().revision;
     etcd.etcdctl(&["compaction", "--physical", &next.to_string()]);
     put(&ours, "heartbeat", b"").unwrap();

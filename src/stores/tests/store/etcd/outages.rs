@@ -1,4 +1,5 @@
-//! Killed members and lost connections.
+//! Tests the etcd store while members are killed and connections are lost: no acknowledged write
+//! may be lost, an unknown outcome must be reported as such, and watches must continue.
 
 use std::time::{Duration, Instant};
 
@@ -199,7 +200,7 @@ fn write_without_a_reply_has_an_unknown_outcome_and_is_not_repeated() {
 #[ignore = "needs etcd"]
 fn store_works_while_one_of_three_members_is_down() {
     let mut etcd = Etcd::cluster(3, &[]);
-    // A write in flight to the killed leader gets no reply.
+    // A short time-out, because a write that is on its way to the killed leader gets no reply.
     let store = etcd.open_with(&EtcdOptions {
         timeout: Duration::from_secs(2),
         ..etcd.options("three")
@@ -211,7 +212,8 @@ fn store_works_while_one_of_three_members_is_down() {
         etcd.kill_member(member);
         for _ in 0..5 {
             let (revision, is_uncertain) = put_until_acknowledged(&store, "a", b"");
-            // An earlier attempt may have made a revision.
+            // An attempt with an unknown outcome may have created a revision that we don't know. So
+            // only the events from this write on can be predicted.
             if is_uncertain {
                 expected.clear();
             }

@@ -12,12 +12,13 @@ use leasehold_test_util::{TIMEOUT, eventually};
 #[test]
 #[ignore = "needs etcd"]
 fn store_works_after_the_revision_went_back() {
-    // With 20 writes of another client, etcd passes the old revision before the store notices
-    // anything.
+    // In the second case, another client writes 20 times after the restore. etcd is then past its
+    // old revision, so our store never sees the revision go back.
     for other_writes in [0, 20] {
         let mut etcd = Etcd::start(&[]);
         let store = etcd.open_with(&EtcdOptions {
-            // A watch that waited for a lost write would never return.
+            // With this time-out, the test hangs if a watch waits for the event of a write that the
+            // restore has undone.
             timeout: Duration::from_secs(86_400),
             ..etcd.options("restore")
         });

@@ -78,12 +78,14 @@ fn logged_commits_are_read_again_and_an_incomplete_one_is_cut_off() {
     write_until(&store, 4);
     let log = fs::read(directory.path().join(LOG)).unwrap();
     for (missing_bytes, revision) in [(0, 4), (1, 3), (50, 3)] {
-        // The revision file is still at 3.
+        // Start from the files before commit 4, so that the revision file still says 3, as after a
+        // crash during that commit.
         let crashed = copy_of(before.path());
         fs::write(crashed.path().join(LOG), &log[..log.len() - missing_bytes]).unwrap();
         let recovered = open_logged(crashed.path());
         assert_is_at(&recovered, revision);
-        // Later commits must not follow an invalid one.
+        // The recovery must have cut off the incomplete commit. Otherwise these commits would
+        // follow it in the log, and the next start would refuse the store.
         write_until(&recovered, 6);
         let crashed_again = copy_of(crashed.path());
         assert_is_at(&open(crashed_again.path()), 6);
@@ -104,14 +106,14 @@ fn deferred_commits_are_lost_together() {
     assert_is_at(&recovered, 3);
 }
 
-/// A move of the overlay to sled. It adds revisions 4 to 6, and deletes the history before
-/// revision 5.
+/// The files of a store before and after it writes its logged commits to sled. That write adds
+/// revisions 4 to 6, and deletes the history before revision 5.
 struct Move {
     /// The files before the move. The log has the new commits.
     before: TempDir,
     /// The files after the move.
     after: TempDir,
-    /// The rows that it inserts, and with `None` those that it removes.
+    /// Each row of sled that the move changes, with its new value, or `None` if it is removed.
     changes: Vec<(IVec, Option<IVec>)>,
 }
 
@@ -182,7 +184,8 @@ fn logged_commits_that_sled_has_are_skipped() {
         fs::copy(moved.before.path().join(LOG), path.join(LOG)).unwrap();
         fs::write(path.join(REDO), moved.redo()).unwrap();
         assert_is_at(&reopen(path), 6);
-        // No deleted row is back, and none is counted twice.
+        // Reading the log again has brought back no deleted row, and has not added to the stored
+        // total size.
         assert_eq!(all_rows(path), all_rows(moved.after.path()));
         write_until(&reopen(path), 8);
         assert_is_at(&open(path), 8);
@@ -204,7 +207,8 @@ fn failed_move_is_completed_from_the_redo_file() {
             };
         }
         drop(db);
-        // Deferred commits have no log, so the redo file must be enough.
+        // Empty the commit log. With `defer_sync` commits are not logged, so the redo file alone
+        // must be enough.
         fs::write(path.join(LOG), []).unwrap();
         fs::write(path.join(REDO), moved.redo()).unwrap();
         let [marker, _] = mark_suspect(path);
@@ -231,7 +235,8 @@ fn failed_move_with_an_invalid_redo_file_is_refused() {
 fn logged_commits_are_kept_after_a_failed_write_of_a_large_value() {
     let moved = Move::new();
     let path = moved.before.path();
-    // A chunk of revision 7.
+    // The failed write has left one chunk of a large value for revision 7, which was never
+    // committed.
     let chunk = [&b"c"[..], &7_u64.to_be_bytes(), &[0; 8]].concat();
     open_database(path).insert(&chunk, large_value(7)).unwrap();
     mark_suspect(path);
@@ -243,7 +248,8 @@ fn logged_commits_are_kept_after_a_failed_write_of_a_large_value() {
 fn interrupted_defragmentation_leaves_a_complete_file() {
     let moved = Move::new();
     for is_renamed in [false, true] {
-        // The log has commits that neither file has.
+        // In this copy, revisions 4 to 6 are only in the commit log. They must survive with the old
+        // and with the new `db`.
         let crashed = copy_of(moved.before.path());
         let path = crashed.path();
         let new = path.join("leasehold.defragment");

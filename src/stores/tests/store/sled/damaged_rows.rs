@@ -55,7 +55,7 @@ fn damaged_or_missing_chunk_is_detected() {
     let db = open_database(directory.path());
     let mut chunks = rows(&db, b'c');
     drop(db);
-    // The others are spacers.
+    // Keep only the chunks. The empty rows between them are spacers.
     chunks.retain(|(_, record)| !record.is_empty());
     let (row, chunk) = &chunks[1];
     let mut changed = chunk.to_vec();
@@ -117,6 +117,7 @@ fn row_with_an_invalid_key_is_detected() {
     let db = open_database(directory.path());
     db.insert("e", "").unwrap();
     drop(db);
-    // This row is too short for an event, and is ignored.
+    // The row key `e` begins like the list of keys of a revision, but has no revision number. The
+    // store ignores the row, and opens.
     open(directory.path());
 }

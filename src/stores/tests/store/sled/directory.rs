@@ -132,7 +132,8 @@ fn store_opens_after_sled_was_killed_during_creation_or_snapshot() {
     )
     .unwrap();
     put(&open(&path), "a", large_value(1));
-    // Killed during a snapshot. sled reads snapshots first.
+    // sled was killed while it wrote a snapshot of its page table. It would read this unfinished
+    // file first and fail, unless the store removes it.
     for content in ["", "half a snapshot, long enough to be checked"] {
         fs::write(path.join("snap.00FFFFFFFFFFFFFF.generating"), content).unwrap();
         let store = open(&path);

@@ -51,7 +51,7 @@ fn writes_are_refused_until_enough_space_is_free() {
     assert_eq!(store.failure(), None);
 }
 
-/// The variable with the child's directory.
+/// The environment variable that tells the child process where the small disk is mounted.
 const DIRECTORY: &str = "LEASEHOLD_TEST_FULL_DIRECTORY";
 
 /// The child process of [`store_recovers_from_a_full_disk`]. Does nothing without [`DIRECTORY`].
@@ -69,7 +69,8 @@ fn child_on_a_small_disk() {
     };
     let store = SledStore::open(path.join("store"), options).unwrap();
     if let Ok(before) = std::fs::read_to_string(&acknowledged) {
-        // The second run, with free space.
+        // This is the second run of the child, after space was freed. The store must have all
+        // acknowledged revisions, and perhaps the one whose write failed.
         let before: u64 = before.parse().unwrap();
         let revision = store.revision().unwrap();
         assert!(
@@ -82,7 +83,8 @@ fn child_on_a_small_disk() {
         assert_eq!(put(&store, "a", large_value(revision + 1)), revision + 1);
         return;
     }
-    // Deleted later, to free space.
+    // This file takes up space until the disk is full, and is then deleted so that the second run
+    // has room.
     std::fs::write(path.join("ballast"), vec![0; 8 << 20]).unwrap();
     std::fs::write(&acknowledged, "0").unwrap();
     for round in 1.. {
@@ -107,7 +109,7 @@ fn child_on_a_small_disk() {
         assert!(matches!(store.failure(), Some(StoreError::Full(_))));
         std::fs::remove_file(path.join("ballast")).unwrap();
         std::fs::write(&acknowledged, (round - 1).to_string()).unwrap();
-        // Must not hang, although closing sled would.
+        // Dropping the store must return, although closing sled would hang after the failed write.
         drop(store);
         return;
     }

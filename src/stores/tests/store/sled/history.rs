@@ -1,4 +1,5 @@
-//! A long history: its deletion in slices, the space that comes back, and kills during both.
+//! Tests a sled store with a long history: it is deleted in small slices, defragmentation returns
+//! its space to the disk, and a kill during either loses nothing.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -15,12 +16,13 @@ use leasehold_test_util::database::open_database;
 use super::{bytes, open, open_deferred, open_logged, put};
 use crate::contract::run;
 
-/// The variable with the directory of a child process.
+/// The environment variable that tells a child process the directory of its store.
 const DIRECTORY: &str = "LEASEHOLD_TEST_HISTORY_DIRECTORY";
 
 const REVISIONS: Revision = 6_000;
 
-/// Every hundredth value takes four chunks.
+/// The value that these tests write at a revision. Every hundredth one is large enough for four
+/// chunks.
 fn value(revision: Revision) -> Vec<u8> {
     let len = if revision.is_multiple_of(100) {
         400_000
@@ -50,7 +52,8 @@ fn assert_has_last_values(store: &SledStore) {
     assert_eq!(sizes.len() as u64, REVISIONS);
 }
 
-/// Number of chunks and spacers, events, and versions.
+/// Counts sled's rows of three kinds: the chunks and spacers of large values, the lists of changed
+/// keys, and the versions of keys.
 fn count_rows(path: &Path) -> [usize; 3] {
     let db = open_database(path);
     [b'c', b'e', b'k'].map(|table| db.scan_prefix([table]).count())
@@ -93,8 +96,8 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     loop {
         let store = SledStore::open(path, little_space.clone()).unwrap();
         std::thread::sleep(open_for);
-        // A slice ends with the revision that fills it, and moves to sled with the one before it at
-        // the latest.
+        // History is deleted in slices of 2,048 rows, plus the rest of the last revision. At most
+        // two slices are written to sled together, which gives this limit.
         assert!(store.max_slice_rows() < 4_500, "{}", store.max_slice_rows());
         drop(store);
         if count_rows(path) == ROWS_WITHOUT_HISTORY {
@@ -118,9 +121,9 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
 
 /// The process of [`space_of_rewritten_pages_is_reused`]. Does nothing without [`DIRECTORY`].
 ///
-/// sled reuses a segment only after all threads of the process have left the epoch in which it was
-/// written. A test that waits in a call of sled would delay that, so this process runs no other
-/// test.
+/// sled reuses a segment of its file only after all threads of the process have left the crossbeam
+/// epoch in which it was written. Another test that waits in a call of sled would delay that, so
+/// this process runs no other test.
 #[test]
 fn child_that_writes_small_rows() {
     let Some(path) = std::env::var_os(DIRECTORY) else {
@@ -158,7 +161,8 @@ fn file_that_is_in_use_is_not_replaced() {
         put(&store, "batch", value(100));
     }
     drop(store);
-    // The link shows whether the store still has the same file.
+    // A defragmentation would replace `db` with a new file, which would then differ from this hard
+    // link to the old one.
     fs::hard_link(path.join("db"), path.join("leasehold.link")).unwrap();
     put(&open_logged(path), "batch", value(200));
     assert!(fs::read(path.join("db")).unwrap() == fs::read(path.join("leasehold.link")).unwrap());
@@ -182,9 +186,9 @@ fn kills_during_deletion_and_defragmentation_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     write_compacted_history(path);
-    // A start between two kills may defragment the file before all history is deleted. The store
-    // then leaves a file alone that has up to 8 MiB more than three times the remaining versions,
-    // which are below 1 MiB.
+    // A start between two kills may defragment the file before all history is deleted, so the final
+    // file need not be minimal. It is not defragmented again while it is at most 8 MiB plus three
+    // times the remaining data, which is below 1 MiB.
     let max_size = (8 + 3) << 20;
     assert!(disk_size(path).unwrap() > 2 * max_size);
     let mut random = SplitMix64::new(1);
@@ -219,7 +223,8 @@ fn value_of_an_unfinished_commit_is_removed_at_the_start() {
     let db = open_database(path);
     for row in db.scan_prefix(b"c") {
         let (mut key, record) = row.unwrap();
-        // The last byte of the revision.
+        // Copy the chunk to revision 2, as if a commit had crashed after writing it. Byte 8 of the
+        // row key is the lowest byte of the revision.
         key[8] = 2;
         db.insert(key, record).unwrap();
     }

@@ -9,16 +9,18 @@ use leasehold_metastorage::store::{Metastorage, Op, StoreError};
 use super::{bytes, large_value, open, open_database, put};
 use crate::contract::{delete, run};
 
-/// A [`large_value`] has one chunk and 27 spacers.
+/// A [`large_value`] takes one row of sled for its data, and 27 empty rows that serve as spacers.
 const ROWS_PER_VALUE: usize = 28;
 
-/// Number of chunks and spacers, events, and versions.
+/// Counts sled's rows of three kinds: the chunks and spacers of large values, the lists of changed
+/// keys, and the versions of keys.
 fn count_rows(path: &Path) -> [usize; 3] {
     let db = open_database(path);
     [b'c', b'e', b'k'].map(|table| db.scan_prefix([table]).count())
 }
 
-/// Writes 104 revisions.
+/// Writes 104 revisions: 100 versions of a large value, and then a put and a deletion for each of
+/// two small keys.
 fn fill(path: &Path) {
     let store = open(path);
     for round in 0..100 {
@@ -132,7 +134,8 @@ fn incomplete_transaction_is_removed_after_a_failed_write() {
         db.remove(row).unwrap();
         drop(db);
         let [marker, suspect] = mark_suspect(directory.path());
-        // The transaction was not acknowledged.
+        // A failed transaction would not have been acknowledged, so the revision file must not name
+        // it.
         fs::remove_file(directory.path().join("leasehold.revision")).unwrap();
         let store = open(directory.path());
         assert_eq!(store.revision(), Ok(1));

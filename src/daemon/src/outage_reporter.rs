@@ -1,5 +1,7 @@
-//! `OutageLog`: shows the outages of this process, and logs the start and the end of each once.
-//! They are the estimates of its driver, or the measurements of its simulation.
+//! `OutageReporter`: shows the outages of this process in the HTTP API, and writes a log line at
+//! the start and at the end of each. The outages are the estimates of a real driver, or the
+//! measurements of a simulation. This file stores nothing: the stored outage log is in the crate
+//! `metadata`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +17,24 @@ use tracing::{info, warn};
 use crate::live_event::LiveEvent;
 use crate::view::View;
 
-/// The outages in the view and in the log.
-pub(crate) struct OutageLog {
+/// Remembers which outages were reported, so that each start and each end is logged only once.
+pub(crate) struct OutageReporter {
     view: Arc<View>,
     /// Whether the drivers are simulated. The outages then don't depend on the role of any driver.
     is_simulated: bool,
     /// The outages that have not ended, by number.
     open: BTreeMap<u64, Arc<OutageRecord>>,
-    /// The highest number that was shown, or stored at the start.
+    /// The highest outage number that was shown, or that was in the store when the process
+    /// started. An outage with a higher number is new.
     last_number: u64,
 }
 
-impl OutageLog {
-    /// May block.
+impl OutageReporter {
+    /// Reads the stored outage log to find out which outages are known already. May block.
     pub(crate) fn new(view: Arc<View>, is_simulated: bool) -> Result<Self, StoreError> {
         let stored = outages::read_stored(&**view.store())?;
-        // A real driver reports the open outages when it becomes active.
+        // Only a simulation continues the stored open outages here. A real driver reports them
+        // itself when it becomes active.
         let open = stored.open.into_iter().filter(|_| is_simulated);
         Ok(Self {
             last_number: stored.progress.number,
@@ -47,7 +51,8 @@ impl OutageLog {
             return;
         }
         match event {
-            // It reports the open outages that are stored, and finds the others again.
+            // Forget the open outages. The newly active driver reports the stored ones again, and
+            // detects the unstored ones anew.
             DriverEvent::Active { .. } => self.clear(),
             DriverEvent::SteppedDown => {
                 for number in self.open.keys() {
@@ -55,7 +60,8 @@ impl OutageLog {
                 }
                 self.clear();
             }
-            // The numbers of lost outages are used again.
+            // The store has lost writes, which may include outages. The driver then uses their
+            // numbers again, and such outages must still be logged as new.
             DriverEvent::StateLost(_) if self.open.is_empty() => self.last_number = 0,
             DriverEvent::Outage(record) => {
                 self.show(record);
@@ -69,8 +75,9 @@ impl OutageLog {
         self.view.set_open_outages(Vec::new());
     }
 
-    /// The number of a driver's shown outages that the store does not have. Only open ones can be
-    /// missing, because a driver reports an end when it is stored. May block.
+    /// The number of outages that were shown for a real driver, but that the store does not have.
+    /// Only open outages can be missing, because a driver reports the end of an outage only after
+    /// storing it. May block.
     pub(crate) fn count_unstored(&self) -> u64 {
         let is_stored =
             |number| matches!(outages::get(&**self.view.store(), number, &[]), Ok(Some(_)));

@@ -1,7 +1,10 @@
-//! [`Given`]: the settings of the scenario, the file of `--config` and the flags.
+//! [`UserSettings`]: the settings of the scenario, the file of `--config` and the flags.
 //!
 //! Keys of a file that are no settings of a scenario, such as `listen`, become defaults of the
 //! command's flags.
+//!
+//! `program.rs` therefore parses the command line twice: first to find the files, and then again
+//! with the defaults from these files. The commands get the result as their parameter `given`.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -23,26 +26,31 @@ use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::CommandError;
 use crate::scenarios;
 
-/// The settings that the user has given.
+/// The settings that the user has given in flags and files, and where they came from.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct UserSettings {
     pub settings: Settings,
     /// Name or file of the scenario.
     pub scenario: Option<String>,
     /// The file of `--config`.
     pub config: Option<String>,
-    /// The scenario, or else the file of `--config`, if it has something that a run can continue.
+    /// The origin of the operations, which `run` stores so that a later run can continue them. It
+    /// is the scenario, or else the file of `--config`. `None` if the files contain only settings.
     pub source: Option<Source>,
     /// Names and values of the flags for settings.
     pub flags: Vec<(&'static str, String)>,
-    /// The keys of the files that are no settings of a scenario, and that no flag overrides.
+    /// The keys in the files that are not settings of a scenario, such as `listen`. Keys that the
+    /// command line overrides are left out.
     pub other_keys: Vec<String>,
     /// The files that the command uses.
     pub files: NamedFiles,
 }
 
-impl Given {
-    /// Reads each file once, because it may be a pipe. Its other keys become defaults in `program`.
+impl UserSettings {
+    /// Collects the settings from the scenario, the file of `--config` and the flags. Keys of these
+    /// files that are not settings, such as `listen`, become defaults of the flags in `program`.
+    ///
+    /// Each file is read only once, because it may be a pipe.
     pub(crate) fn read(program: &mut Command, matches: &ArgMatches) -> Result<Self, CommandError> {
         let Some((command, matches)) = matches
             .subcommand()
@@ -79,8 +87,8 @@ impl Given {
         }
         if let Some(name) = &given.scenario {
             let file = scenarios::load(name, &flags)?;
-            // Other commands skip the random faults and the expectations of a scenario. Its limits
-            // would change their results.
+            // Commands other than `check` can simply skip the random faults and the expectations of
+            // a scenario. They refuse a `[limits]` section, because it would change their results.
             if command != "check"
                 && let Some((key, line)) = file
                     .lines
@@ -101,12 +109,13 @@ impl Given {
             given
                 .other_keys
                 .extend(others.filter(|name| !is_on_command_line(matches, name)));
-            // `--store` of `check` is not the store of the cluster.
+            // The key `store` names the store of the cluster, so it is not passed to `check`, whose
+            // `--store` selects the store of its simulations.
             for key in file
                 .others
                 .iter()
-                // In a file, `cluster-id` pins a driver. It must not make `init` begin a
-                // generation.
+                // In a file, `cluster-id` tells a driver which cluster to expect. `init` must not
+                // get it, because there the flag begins a new generation of that cluster.
                 .filter(|key| command != "init" || !["cluster-id", "yes"].contains(&&*key.name))
                 .filter(|key| {
                     key.name != "store"
@@ -125,7 +134,8 @@ impl Given {
         Ok(given)
     }
 
-    /// These settings once for each value of `--model`, or once without that flag.
+    /// Returns a copy of these settings for each value of `--model`, or a single copy without that
+    /// flag.
     pub(crate) fn for_each_model(&self) -> Result<Vec<Self>, CommandError> {
         let mut all = Vec::new();
         for (name, model) in self.flags.iter().filter(|(name, _)| *name == "model") {
@@ -160,8 +170,8 @@ impl Given {
         })
     }
 
-    /// Checks the times of `settings`, which include the given ones. The error names values that
-    /// work.
+    /// Checks that the timings in `settings` fit together. The error suggests values that work, and
+    /// names the user's scenario or settings file.
     pub(crate) fn check_timings(
         &self,
         settings: &Settings,
@@ -172,7 +182,8 @@ impl Given {
             .map_err(|error| self.error(error))
     }
 
-    /// The error of a start. If the settings are invalid, it has the name of their file.
+    /// Converts an error from starting a cluster. If the cause is an invalid setting, the message
+    /// names the user's scenario or settings file.
     pub(crate) fn start_error(&self, error: StartError) -> CommandError {
         match error {
             StartError::Setting(error) => self.error(error),
@@ -235,7 +246,8 @@ fn read_config(
     Ok((file, scenario.transpose()?))
 }
 
-/// Makes the value of a key the default of its flag. Ignores the flags of other commands.
+/// Makes the value of a key from a settings file the default of the flag with the same name. If
+/// `command` has no such flag, the key is meant for another command and is ignored.
 fn set_default(program: &mut Command, command: &str, key: &OtherKey) -> Result<(), String> {
     if let Some(command) = program.find_subcommand_mut(command) {
         let flag = command
@@ -273,7 +285,8 @@ fn check_value(command: &Command, flag: &str, value: &str) -> Result<(), String>
         return Ok(());
     };
     match error.kind() {
-        // The final parse checks required and conflicting arguments.
+        // Only this one flag was parsed here. Missing and conflicting arguments are found later,
+        // when the whole command line is parsed.
         ErrorKind::MissingRequiredArgument | ErrorKind::ArgumentConflict => Ok(()),
         _ => Err(reason(&error)),
     }
