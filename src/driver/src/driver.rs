@@ -1113,7 +1113,7 @@ impl Driver {
         if outputs.is_empty() {
             return;
         }
-        self.publish_leases();
+        self.send_leases_to_nodes();
         let is_activated = outputs
             .iter()
             .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));
@@ -1174,7 +1174,7 @@ impl Driver {
 
     /// Sends the nodes the last batch that the store has acknowledged, unless it was sent before.
     /// This is how connected nodes get their leases, because they don't watch the store.
-    fn publish_leases(&mut self) {
+    fn send_leases_to_nodes(&mut self) {
         let Some((term, revision, time, batch)) = self.placement.stored_leases() else {
             return;
         };

@@ -1,10 +1,10 @@
 //! The work of the active driver, which takes each lease from its grant to its end. [`Leadership`]
 //! owns all state that only the active driver has, so stepping down simply drops it.
 //!
-//! At each tick, and when a node's message makes it urgent, [`Leadership::renew`] plans the next
-//! batch and sends it to the store. That one batch has all grants, publications, renewals and
-//! denials that are due. When the store's reply arrives in [`Leadership::on_write_reply`], the new
-//! leases are offered to their nodes.
+//! At each tick, and when a node's message makes it urgent, [`Leadership::write_next_batch`] plans
+//! the next batch and sends it to the store. That one batch has all grants, publications, renewals
+//! and denials that are due. When the store's reply arrives in [`Leadership::on_write_reply`], the
+//! new leases are offered to their nodes.
 //!
 //! The *ledger* keeps the stored leases and enforces the safety rules. It also decides on the *wait
 //! for lost leases*: if the store may have lost writes, the driver keeps renewing, but publishes no
@@ -291,7 +291,7 @@ impl Leadership {
         }
         self.leases.end_misplaced(step.limits.wave_moves, roster);
         self.moves.tick(time, is_slow, &self.leases, roster, step);
-        let has_sent_batch = self.renew(time, roster, step);
+        let has_sent_batch = self.write_next_batch(time, roster, step);
         // The driver has been unable to store a batch for two lease intervals. It stops its
         // heartbeats, so that a standby takes over, which may have more success. See the test
         // `driver_that_stores_heartbeats_but_no_batches_is_replaced`.
@@ -383,7 +383,12 @@ impl Leadership {
     ///
     /// Returns false if there is nothing to write, or if the previous write is pending or has just
     /// failed.
-    fn renew(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) -> bool {
+    fn write_next_batch(
+        &mut self,
+        time: HybridTimestamp,
+        roster: &Roster,
+        step: &mut Step<'_>,
+    ) -> bool {
         let last_tick = self.tenure.last_tick.map_or(time, |tick| tick.time);
         self.are_grants_due |= last_tick == time;
         if !self.writer.may_write(step.now) {
@@ -476,28 +481,28 @@ impl Leadership {
     /// Does nothing if a tick is overdue, as after a pause of the driver. Expirations are counted
     /// from the time of the last tick, so the leases in this batch would have too little time left.
     /// The overdue tick writes the batch instead.
-    pub(crate) fn renew_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
+    pub(crate) fn write_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if self
             .tenure
             .last_tick
             .is_some_and(|tick| step.now < tick.now + step.timings.tick)
         {
-            self.renew(step.next_time(), roster, step);
+            self.write_next_batch(step.next_time(), roster, step);
         }
     }
 
     /// Writes a batch without waiting for the next tick: at once, or after the pending write if
     /// there is one.
-    pub(crate) fn renew_soon(&mut self, roster: &Roster, step: &mut Step<'_>) {
+    pub(crate) fn write_soon(&mut self, roster: &Roster, step: &mut Step<'_>) {
         self.writer.is_next_due = self.writer.is_pending();
-        self.renew_between_ticks(roster, step);
+        self.write_between_ticks(roster, step);
     }
 
     /// In the model `ignite-3`, writes a batch at once if holders have asked that their leases are
     /// not prolonged. Ignite does so too, although it writes all other changes only at ticks.
     fn write_denials(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if step.rules.writes_only_at_ticks && !self.moves.stops.is_empty() {
-            self.renew(step.next_time(), roster, step);
+            self.write_next_batch(step.next_time(), roster, step);
         }
     }
 
@@ -506,7 +511,7 @@ impl Leadership {
     /// driver writes a batch anyway when the last answer arrives.
     fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if !self.is_waiting() && self.offers.are_all_answered() {
-            self.renew_between_ticks(roster, step);
+            self.write_between_ticks(roster, step);
         }
     }
 
@@ -627,7 +632,7 @@ impl Leadership {
         }
         self.write_denials(roster, step);
         if std::mem::take(&mut self.writer.is_next_due) {
-            self.renew_between_ticks(roster, step);
+            self.write_between_ticks(roster, step);
         }
         None
     }
@@ -701,7 +706,7 @@ impl Leadership {
         };
         let is_new = self.leases.ledger.record_done(report.node, until);
         if is_new && !self.moves.handovers.is_empty() {
-            self.renew_soon(roster, step);
+            self.write_soon(roster, step);
         }
     }
 
@@ -732,7 +737,7 @@ impl Leadership {
         // written at once, instead of at the next tick. See the test
         // `after_a_short_pause_a_lease_is_replaced_when_its_holder_has_confirmed`.
         if is_first && self.delayed_until.is_some() {
-            self.renew_soon(roster, step);
+            self.write_soon(roster, step);
         } else if is_first && was_waiting {
             self.publish_after_wait(roster, step);
         }

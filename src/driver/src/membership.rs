@@ -1,8 +1,9 @@
 //! Failure detection: which nodes are up, as one driver sees them on its own connections.
 //!
 //! A node is up from its first heartbeat with a timestamp, which shows that it has measured the
-//! driver's clock and can serve. It is down when no such heartbeat has arrived for the detection
-//! time, when it announces that it is stopping, or when another process connects under its name.
+//! driver's clock and can serve. It is down when its next heartbeat is overdue by the detection
+//! time, when it announces that it is stopping, or when another process sends heartbeats under its
+//! name.
 //!
 //! This is the first step of a failover. The `Driver` builds the topology from the nodes that are
 //! up, and the leases of a node that has left the topology are not renewed. The top of `renewal.rs`
@@ -85,8 +86,9 @@ pub(crate) struct Membership {
     /// The nodes that have come up (`true`) or gone down (`false`) since the last call of
     /// [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
-    /// The detection time that is in use. When an operator lowers the setting, this keeps the old
-    /// value for one more detection time, in which the nodes learn to send heartbeats more often.
+    /// For how long a node may be silent: the detection time plus one heartbeat interval. When an
+    /// operator lowers the detection time, this keeps its old value for that long once more, so
+    /// that the nodes can learn to send heartbeats more often.
     timeout: Duration,
     /// When `timeout` last agreed with the configured detection time. If the setting is lowered,
     /// the old value applies for one more `timeout` from here.

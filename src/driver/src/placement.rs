@@ -562,7 +562,7 @@ impl Dispatcher<'_> {
                         .moves
                         .prepare_more(&leadership.leases, roster, step);
                 } else if is_new {
-                    leadership.renew_soon(roster, step);
+                    leadership.write_soon(roster, step);
                 }
             }
             (Input::Load(report), Some(leadership)) => {
@@ -653,7 +653,7 @@ impl Dispatcher<'_> {
         if let Some(leadership) = self.election.leadership_mut()
             && leadership.offers.on_answer(answer, step)
         {
-            leadership.renew_between_ticks(self.roster, step);
+            leadership.write_between_ticks(self.roster, step);
         }
     }
 

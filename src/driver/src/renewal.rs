@@ -19,8 +19,8 @@
 //! 2. The [`LeaseTable`] classifies all leases again, and puts those of the node into its set
 //!    `ending`. Renewals leave them out from then on. They are not cut short, because the node may
 //!    only be cut off from the driver, and still serve.
-//! 3. At the next tick, `moves/handover.rs` chooses a successor for each of these leases among the
-//!    other replicas, and sends it Prepare. The successor catches up and answers Ready.
+//! 3. While these leases run out, `moves/handover.rs` chooses a successor for each among the other
+//!    replicas, and sends it Prepare. The successor catches up and answers Ready.
 //! 4. When a lease has expired and the maximum skew has passed too, [`RenewalPlanner::plan_ended`]
 //!    replaces it. A successor that is ready gets an accepted lease in a single write.
 //! 5. Without a ready successor, [`RenewalPlanner::plan_grant`] stores a lease that is not accepted
@@ -29,7 +29,8 @@
 //! 6. `writer.rs` chooses the form of each write. When the store has committed the accepted lease,
 //!    the driver sends it to the new holder, which begins to serve.
 //!
-//! With the default timings, all this takes at most 7.5 s. See the scenario `crash-budget`.
+//! With the default timings and a ready successor, all this takes at most 7.3 s, which the checker
+//! enforces. See the scenario `crash-budget`.
 //!
 //! If no replica of a group is up, its lease is removed instead. The group then stays unserved
 //! until a replica returns, or until `member_changes.rs` gives the replicas of the dead node to
@@ -144,7 +145,7 @@ impl<'a> RenewalPlanner<'a> {
         }
         let mut prolongable = Vec::new();
         debug_assert!(self.leases.is_ending_current(self.roster));
-        let has_replaceable = self.draft.has_replaceable_leases();
+        let may_have_replaceable = self.draft.may_have_replaceable_leases();
         for group in self.leases.dirty.iter() {
             // The holder is stopping, but the driver can't publish a successor yet, because it is
             // still waiting for any leases that the store may have lost to expire. This happens in
@@ -159,7 +160,7 @@ impl<'a> RenewalPlanner<'a> {
             // so they are skipped without looking them up.
             let is_ending = self.leases.ending.contains(&group);
             inject!(ProlongDenied, let is_ending = false);
-            if is_ending && !has_replaceable {
+            if is_ending && !may_have_replaceable {
                 continue;
             }
             match self.leases.batch().get(group) {

@@ -46,7 +46,7 @@ pub(crate) struct HeldLeases {
     pub start_time: ClusterTime,
     /// The index of the driver that the node follows, whose heartbeats keep `clock` up to date. It
     /// is the driver that has sent the leases. `None` after its connection has closed, or after it
-    /// has sent a batch that was not newer than the node's.
+    /// has sent a batch that was older than the node's.
     pub driver: Option<usize>,
     /// The index of the driver that has last sent an offer, or asked the node to prepare for a
     /// handover. The answers go to this driver, even if the node's leases are still from another

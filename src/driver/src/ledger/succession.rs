@@ -6,7 +6,8 @@
 //! 2. **The next lease starts after that expiration.** It is stored only when the expiration has
 //!    passed on every clock, or when the holder is *done*: it has promised never to act under that
 //!    expiration again.
-//! 3. **A lease is not prolonged** once it has expired or was denied.
+//! 3. **A lease is not prolonged** once it has expired or was denied. Only the model `ignite-3`
+//!    still prolongs a lease within the maximum skew after its expiration, as Ignite does.
 //! 4. **No lease becomes accepted** while it could overlap one that the store has
 //!    [lost](crate::ledger::lost), and no lease is replaced while a lost write may have prolonged
 //!    it.
@@ -131,7 +132,7 @@ impl Draft<'_> {
     /// Whether any accepted lease has expired, or expires within the maximum skew. If not, no
     /// accepted lease can be replaced or removed yet, and the caller need not ask about each of
     /// them.
-    pub(crate) fn has_replaceable_leases(&self) -> bool {
+    pub(crate) fn may_have_replaceable_leases(&self) -> bool {
         inject!(EarlyRelease, return true);
         self.batch
             .expirations()

@@ -17,7 +17,7 @@
 //!   the holder already. So its leases are renewed, and don't end.
 //!
 //! **Absences.** A node is absent if it goes down without announcing it, as in a crash. For 1
-//! minute after its return, it is chosen only after the other candidates. Each further absence
+//! minute after its return, healthy candidates are preferred to it. Each further absence
 //! doubles this time, up to 16 minutes. If the node is the only candidate, it gets the lease at
 //! once.
 //!

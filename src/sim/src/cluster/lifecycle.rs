@@ -63,16 +63,17 @@ impl Cluster {
         }
     }
 
-    /// Stops a node at once, and counts that as an injected fault. The checker then accepts an
-    /// outage that results from the stop.
+    /// Stops a node at once, and counts that as an injected fault. `check/fault_model/mod.rs`
+    /// notices that the node's counter `stops` has grown, and then allows an outage within the
+    /// budget of a crash.
     pub(super) fn crash_node(&mut self, index: usize) {
         self.nodes[index].stops += u64::from(self.nodes[index].id().is_some());
-        self.stop_node(index);
+        self.end_node_process(index);
     }
 
     /// Stops a node at once, with the driver that runs on it, if any. Unlike [`Self::crash_node`],
     /// this does not count as an injected fault.
-    pub(super) fn stop_node(&mut self, index: usize) {
+    pub(super) fn end_node_process(&mut self, index: usize) {
         let Some(id) = self.nodes[index].id() else {
             return;
         };

@@ -626,7 +626,7 @@ impl Cluster {
                 index, id, command, ..
             } => self.step_driver(index, DriverInput::Command(id, *command)),
             Event::MemberChanged(index) if self.is_member(index) => self.start_node(index),
-            Event::MemberChanged(index) => self.stop_node(index),
+            Event::MemberChanged(index) => self.end_node_process(index),
             Event::Heal => self.heal(),
         }
         if may_trigger {

@@ -215,13 +215,13 @@ impl Cluster {
             self.changed_nodes.push(index);
         }
         if has_left {
-            self.stop_node(index);
+            self.end_node_process(index);
         } else if has_failed {
             // The node can't continue under its id, for example because cluster time went back. It
             // starts again at once with a new id. This counts as a restart of its process only if
             // `Node::end` has asked for the process to end. See the scenario
             // `single-driver-sets-clock-back`.
-            self.stop_node(index);
+            self.end_node_process(index);
             self.nodes[index].has_failed = true;
             self.nodes[index].given_up_id = given_up_id;
             self.ctx.schedule(self.ctx.now, Event::NodeUp(index));
