@@ -130,6 +130,7 @@ impl HeldLeases {
             // batches itself.
             self.replica.right.compare_next_update();
         }
+        self.replica.right.stale_expirations = self.stale.expirations(&update.batch);
         let mut usable = update.clone();
         if self.stale.is_empty() {
             return (usable, Vec::new());

@@ -11,6 +11,7 @@
 //!
 //! A [`Row`] is one lease as a batch keeps it in memory.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
@@ -50,6 +51,10 @@ pub struct Right {
     /// A summary of when the node's accepted leases expire, so that finding the next expiration
     /// does not read all leases.
     expirations: HolderExpirations,
+    /// When the node's [stale](crate::stale) leases expire. They are not in `batch`, and the node
+    /// never serves them. But the driver still has them, and needs to know that the node is done
+    /// with them.
+    pub(crate) stale_expirations: BTreeSet<HybridTimestamp>,
     /// The latest expiration of the node's leases that had passed at the last call of
     /// [`finish_expired`](Self::finish_expired). It is later than `done_until` while a request
     /// still runs under an expired lease.
@@ -73,6 +78,7 @@ impl Right {
             must_compare: false,
             held_until: None,
             expirations: HolderExpirations::default(),
+            stale_expirations: BTreeSet::new(),
             expired_until: None,
             done_until: None,
             requests: GroupMap::new(),
@@ -151,13 +157,25 @@ impl Right {
     /// The next expiration of one of the node's leases, which is when
     /// [`finish_expired`](Self::finish_expired) must be called again. `None` if all have expired.
     pub(crate) fn next_expiration(&self) -> Option<HybridTimestamp> {
-        self.expirations()
+        self.expirations_with_stale()
             .filter(|expiration| Some(*expiration) > self.expired_until)
             .min()
     }
 
     fn expirations(&self) -> impl Iterator<Item = HybridTimestamp> {
         self.expirations.in_batch(&self.batch)
+    }
+
+    /// The expirations at which the node must report Done, including those of its stale leases.
+    ///
+    /// If a driver replaces a lease without Done, and the store is slow to acknowledge that write,
+    /// the driver must begin a new term. That makes the new lease stale too, so with a store that
+    /// keeps failing the group would never be served again. See the test
+    /// `node_with_only_stale_leases_is_done_when_they_expire`. See the scenario
+    /// `stale-lease-replaced-by-a-stale-one`.
+    fn expirations_with_stale(&self) -> impl Iterator<Item = HybridTimestamp> {
+        self.expirations()
+            .chain(self.stale_expirations.iter().copied())
     }
 
     /// Makes the node **done** with the leases that have expired, which is a promise never to serve
@@ -177,7 +195,7 @@ impl Right {
     ) -> Option<HybridTimestamp> {
         let time = self.clock.peek(physical);
         let expired = self
-            .expirations()
+            .expirations_with_stale()
             .filter(|expiration| *expiration <= time)
             .max();
         self.expired_until = expired;

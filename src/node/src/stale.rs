@@ -9,6 +9,8 @@
 //!
 //! This is the node's part of the rules in the driver's `ledger/lost.rs`.
 
+use std::collections::BTreeSet;
+
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -58,6 +60,15 @@ impl StaleLeases {
         self.starts.get(&group).is_some()
     }
 
+    /// When the stale leases in a driver's `batch` expire.
+    pub(crate) fn expirations(&self, batch: &LeaseBatch) -> BTreeSet<HybridTimestamp> {
+        self.starts
+            .iter()
+            .filter_map(|(group, start)| batch.get(*group).filter(|row| row.start() == *start))
+            .map(|row| row.expiration(batch.common_expiration()))
+            .collect()
+    }
+
     /// Removes the stale leases from a batch that was written at `time`, and forgets those that the
     /// driver has replaced or removed.
     ///
@@ -103,6 +114,28 @@ mod tests {
             batch: batch.clone(),
             changes: Default::default(),
         });
+    }
+
+    #[test]
+    fn node_with_only_stale_leases_is_done_when_they_expire() {
+        let node = Incarnation {
+            name: "a".into(),
+            id: NodeId::from_halves(1, 2),
+        };
+        let lease = Lease::new("table/1/0".parse().unwrap(), &node, at(1), at(5_000));
+        let mut batch = LeaseBatch::from_leases([&lease]).unwrap();
+        let mut right = Right::new(node.id, Duration::from_millis(500));
+        let mut stale = StaleLeases::find(&batch, &right, Some(at(2).time()));
+        right.stale_expirations = stale.expirations(&batch);
+        stale.remove_from(&mut batch, at(2));
+        apply(&mut right, 2, &batch);
+
+        assert!(right.served_row(lease.group, at(3).time()).is_none());
+        assert_eq!(right.next_expiration(), Some(lease.expiration));
+        let mut finish =
+            |millis| right.finish_expired(at(millis).time(), |group| stale.contains(group));
+        assert_eq!(finish(4_999), None);
+        assert_eq!(finish(5_000), Some(lease.expiration));
     }
 
     #[test]
