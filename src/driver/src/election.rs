@@ -82,6 +82,9 @@ pub(crate) struct Election {
     /// has lost those leases. The usual wait after a takeover can be too short for that, because
     /// leases that were imported from Ignite can last longer than the lease interval.
     last_known_expiration: Option<HybridTimestamp>,
+    /// Describes the missing or damaged key that the last read of the leases has found. The driver
+    /// reports that loss only if the next read confirms it.
+    suspected_loss: Option<String>,
 }
 
 impl Election {
@@ -321,6 +324,14 @@ impl Election {
         if let Some(damage) = &stored.damage {
             step.emit(DriverEvent::Damaged(damage.clone()));
         }
+        // If the leases were damaged only on their way from the store, `DeleteRemains` has found
+        // them intact and has kept them. Then nothing is lost, and no outage may be blamed on the
+        // store. See the test `loss_is_reported_only_if_the_next_read_has_no_leases`.
+        if let Some(loss) = self.suspected_loss.take()
+            && stored.revision == 0
+        {
+            step.emit(DriverEvent::StateLost(loss));
+        }
         match self.state {
             State::Reading(own, tenure, _) if own.epoch == stored.epoch => {
                 // The driver's clock is too far behind the stored timestamps, for example after its
@@ -337,7 +348,7 @@ impl Election {
                 // expired. See the test
                 // `damage_ends_no_driver_and_only_that_of_the_leases_costs_any`.
                 if let Some(missing) = stored.loss {
-                    step.emit(DriverEvent::StateLost(missing));
+                    self.suspected_loss = Some(missing);
                     return step.send(StoreRequest::DeleteRemains(own.epoch));
                 }
                 let epoch = own.epoch.revision;

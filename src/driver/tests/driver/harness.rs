@@ -364,8 +364,11 @@ impl FakeStore {
     pub(crate) fn execute(&mut self, request: StoreRequest) -> StoreReply {
         let (succeeds, time) = match &request {
             StoreRequest::Read => return StoreReply::Read(self.stored.clone().into()),
-            StoreRequest::DeleteRemains(_)
-            | StoreRequest::Probe
+            StoreRequest::DeleteRemains(_) => {
+                self.stored.loss = None;
+                return StoreReply::Committed(self.revision);
+            }
+            StoreRequest::Probe
             | StoreRequest::ReadRecord
             | StoreRequest::SwapRecord(_)
             | StoreRequest::WriteOutages { .. }

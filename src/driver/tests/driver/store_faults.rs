@@ -5,7 +5,7 @@ use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
-use crate::harness::{Harness, TICK, ms, node};
+use crate::harness::{Harness, TAKEOVER, TICK, ms, node};
 
 #[test]
 fn revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal() {
@@ -19,6 +19,23 @@ fn revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal() {
     harness.advance(2 * TICK);
     let is_loss = |event: &DriverEvent| matches!(event, DriverEvent::StateLost(_));
     assert!(harness.events.iter().any(is_loss), "{:?}", harness.events);
+}
+
+#[test]
+fn loss_is_reported_only_if_the_next_read_has_no_leases() {
+    for is_really_lost in [false, true] {
+        let mut standby = Harness::with_leases(1).standby();
+        let stored = &mut standby.store.stored;
+        stored.loss = Some("the snapshot is truncated".to_owned());
+        if is_really_lost {
+            stored.revision = 0;
+            stored.delta_log = Default::default();
+        }
+        standby.advance(2 * TAKEOVER);
+        assert!(standby.driver.role().is_active());
+        let is_loss = |event: &DriverEvent| matches!(event, DriverEvent::StateLost(_));
+        assert_eq!(standby.events.iter().any(is_loss), is_really_lost);
+    }
 }
 
 /// Runs ticks of a standby. Before each one, the standby gets reports from all nodes, and sees a
