@@ -125,10 +125,16 @@ impl Cluster {
             // dropped.
             Output::Prepare(..) => {}
             Output::Event(event) => {
-                if matches!(
-                    event,
-                    DriverEvent::Active { .. } | DriverEvent::BatchStored { .. }
-                ) {
+                let is_writing_driver = match event {
+                    DriverEvent::Active { .. } => true,
+                    // A replaced driver can get a very late reply to a batch from before the last
+                    // takeover. If the cluster followed that driver, it would miss the commands
+                    // that the active one executes. See the scenario
+                    // `late-reply-to-replaced-driver`.
+                    DriverEvent::BatchStored { revision, .. } => revision > self.store.epoch(),
+                    _ => false,
+                };
+                if is_writing_driver {
                     self.writing_driver = index;
                     self.adopt_catalog(index);
                 }
