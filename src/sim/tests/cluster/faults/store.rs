@@ -206,7 +206,7 @@ fn disturbance_that_keeps_repeating_blocks_no_failover_drain_or_new_table() {
             run.assert_served_within(limit);
             assert_eq!(run.lease_count("node2", 45.0), 0, "{disturbance}");
             assert_eq!(run.leases().len(), 25, "{disturbance}");
-            let takeovers = [0, 1].map(|driver| run.active_after(driver, 10.0));
+            let takeovers = [1, 2].map(|driver| run.active_after(driver, 10.0));
             assert_eq!(takeovers, [None; 2], "{disturbance}");
         }
     }
