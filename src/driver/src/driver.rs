@@ -313,9 +313,9 @@ impl Driver {
         self.placement.take_over_at_once();
     }
 
-    /// Forbids moving leases to `node` for an even number of leases per node, until the monotonic
-    /// clock shows `time`. When the simulator continues a stored simulation, it uses this to tell
-    /// the new driver which nodes have failed lately.
+    /// Keeps the driver from moving leases to `node` just to balance the number of leases per node,
+    /// until the monotonic clock shows `time`. When the simulator continues a stored simulation, it
+    /// uses this to tell the new driver which nodes have failed lately.
     pub fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
         self.placement.distrust_until(node, time);
     }
@@ -725,8 +725,12 @@ impl Driver {
         self.announced_timings = None;
     }
 
-    /// Updates the settings of the connections, and so of the nodes, if the placement driver's
-    /// timings or the cluster record have changed.
+    /// Gives the connections the present timings and settings. The connections send changed timings
+    /// on to their nodes.
+    ///
+    /// Does nothing if the connections already have the placement driver's timings. A change of the
+    /// cluster record resets `announced_timings`, so the next call then passes the settings on in
+    /// any case.
     fn announce_timings(&mut self, now: LocalTime) {
         let timings = self.placement.timings();
         if self.announced_timings == Some(timings) {

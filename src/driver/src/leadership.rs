@@ -506,9 +506,9 @@ impl Leadership {
         }
     }
 
-    /// Publishes the accepted leases at once, if the driver has finished waiting for leases that
-    /// the store may have lost. If some offers are still unanswered, it does nothing, because the
-    /// driver writes a batch anyway when the last answer arrives.
+    /// Publishes at once the offers that nodes have accepted, if the driver has finished waiting
+    /// for leases that the store may have lost. If some offers are still unanswered, this function
+    /// does nothing, because the driver writes a batch anyway when the last answer arrives.
     fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if !self.is_waiting() && self.offers.are_all_answered() {
             self.write_between_ticks(roster, step);

@@ -380,9 +380,11 @@ impl MemberChanges {
         })
     }
 
-    /// The nodes that have been down for `replace-after`. None are returned while no node can
-    /// serve, or shortly after the first one has returned from such an outage, when the others may
-    /// be about to reconnect.
+    /// The nodes that have been down for at least the setting `replace-after`.
+    ///
+    /// The result is empty while no node of the cluster can serve. It stays empty for a short time
+    /// after the first node has come back from such an outage, because the other nodes may be about
+    /// to reconnect.
     fn overdue(&self, now: LocalTime, catalog: &Catalog) -> impl Iterator<Item = &NodeName> {
         let limit = catalog.settings().failures.replace_after.filter(|limit| {
             self.can_replace_since

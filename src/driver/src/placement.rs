@@ -191,8 +191,8 @@ impl PlacementDriver {
         self.is_new_cluster = is_new;
     }
 
-    /// Forbids moving leases to `node` for an even number of leases per node, until `time`. This is
-    /// for a node that has failed lately.
+    /// Until `time`, no lease moves to `node` just to give all nodes equally many leases. Call it
+    /// for a node that has failed recently.
     pub(crate) fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
         self.roster.health.distrust_until(node, time);
     }
@@ -240,8 +240,8 @@ impl PlacementDriver {
     /// too long for it to measure the driver's clock.
     ///
     /// If the node's leases have expired on the driver's clock, the driver records that renewals
-    /// don't reach the node. If they are still valid, it records nothing, because a node that
-    /// doesn't know the time can't serve them anyway.
+    /// don't reach the node. But valid leases are not recorded as a sign that the node is healthy,
+    /// because a node that doesn't know the time can't serve even those.
     pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
         let time = self.clock.peek(self.clocks.physical);
         let renewals = self
@@ -307,8 +307,8 @@ impl PlacementDriver {
     }
 
     /// How much longer the driver waits before it moves leases back to a node that has returned
-    /// after a failure or a stop. This only concerns moves for an even number of leases per node.
-    /// `None` if there is no such delay, or if this driver is not active.
+    /// after a failure or a stop. The delay applies only to the moves that give all nodes equally
+    /// many leases. `None` if there is no such delay, or if this driver is not active.
     pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
         let trusted_at = self.roster.health.trusted_at(node, &self.timings());
@@ -354,10 +354,11 @@ impl PlacementDriver {
     /// Without the reset, the hybrid clock would keep its later time, because it never goes back.
     /// The standby reads the stored timestamps again when it takes over.
     ///
-    /// This matters for a driver that was active before. If the machine of the driver that replaced
-    /// it was frozen, cluster time is far behind the timestamps that this driver has issued. Its
-    /// next takeover would store such a late timestamp, and all leases would expire at once. See
-    /// the scenario `former-driver-keeps-later-time`.
+    /// This matters for a driver that was active before, and has been replaced. Cluster time
+    /// follows the clock of the active driver, so it stands still while that driver's machine is
+    /// frozen. It can then be far behind the timestamps that the replaced driver has issued.
+    /// Without the reset, the replaced driver would store such a timestamp at its next takeover,
+    /// and all leases would expire at once. See the scenario `former-driver-keeps-later-time`.
     pub(crate) fn on_clock_set_back(&mut self) {
         inject!(UnstoredTimeKept, return);
         // The hybrid clock is not reset while a request such as a takeover is pending. The takeover

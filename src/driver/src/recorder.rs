@@ -125,8 +125,9 @@ impl Recorder {
         self.pending_check == Some(id) || store.get(id).is_some_and(is_write)
     }
 
-    /// Handles the reply to a write or a check of outages. A write that has failed stays pending,
-    /// and is repeated.
+    /// Handles the store's reply to a write of outage records, or to a request that asked whether
+    /// the store still has the records written earlier. A write that has failed stays pending, and
+    /// is repeated.
     pub(crate) fn on_reply(
         &mut self,
         id: RequestId,

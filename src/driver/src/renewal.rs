@@ -121,15 +121,15 @@ pub(crate) struct RenewalPlan {
     /// Whether the plan has put off granting or publishing a lease, because the store may have
     /// lost earlier leases that have not expired yet.
     pub is_held_back: bool,
-    /// Set if the plan has put off replacing an expired lease, to the time until which it does so.
-    /// This happens after an acknowledgement gap, in which another driver may have renewed the
-    /// lease in a write that the store has lost.
+    /// The time until which the plan has put off replacing an expired lease, or `None` if it has
+    /// put off no replacement. A replacement is put off after an acknowledgement gap, because
+    /// another driver may have renewed the lease meanwhile, in a write that the store has lost.
     pub delayed_until: Option<LocalTime>,
 }
 
 impl<'a> RenewalPlanner<'a> {
-    /// Decides about all groups. Leases that only need to be renewed are not looked at, so the cost
-    /// does not grow with their number.
+    /// Plans the changes that the next batch makes to the leases. Leases that only need to be
+    /// renewed are not examined one by one, so the cost does not grow with their number.
     pub(crate) fn plan(mut self) -> RenewalPlan {
         let mut plan = RenewalPlan {
             without_candidate: self.leases.without_candidate.len(),
@@ -199,11 +199,11 @@ impl<'a> RenewalPlanner<'a> {
         self.plan_moves(&mut plan);
         // If new leases are held back because the store may have lost writes, a batch is written
         // even without changes. Once the holders report that they have applied this batch, the
-        // driver knows that they use no lost one, and which lost leases they held. See the scenario
-        // `longer-leases-during-split`.
+        // driver knows that none of them still uses a batch that the store has lost. Their reports
+        // also show which lost leases they held. See the scenario `longer-leases-during-split`.
         //
         // The write also reveals early if this driver can't store batches, so that a standby
-        // replaces it while new leases are held back anyway. See the scenario
+        // replaces the driver while new leases are held back anyway. See the scenario
         // `waiting-driver-cannot-write`.
         let is_gap_batch_due = self.leases.ledger.lost().is_batch_due_after_gap(self.time);
         plan.cause.confirmation = (plan.is_held_back && self.is_term_batch_due)
@@ -462,9 +462,10 @@ impl<'a> RenewalPlanner<'a> {
         self.are_grants_deferred
     }
 
-    /// Whether the successor of an expired lease must wait, because too many offers are unanswered.
-    /// A group for which no node is available does not wait: removing its lease needs no offer. The
-    /// scenario `lease-expires-before-freeze-is-reported` reaches this.
+    /// Whether the grant that replaces the expired lease `row` must wait, because too many offers
+    /// are unanswered. If no node is available for the group, the result is false, because the
+    /// lease is then removed, which needs no offer. The scenario
+    /// `lease-expires-before-freeze-is-reported` reaches this.
     fn must_wait_for_grant(&self, plan: &RenewalPlan, row: &Row) -> bool {
         let (group, roster) = (row.group(), self.roster);
         let is_holder_eligible = || {

@@ -39,20 +39,20 @@ impl ReplicaScan {
         self.left = known.len();
     }
 
-    /// Lengthens a running pass by `changed`, the number of groups in tables that were just created
-    /// or dropped. A pass ends after a fixed number of groups, so new groups could otherwise make
-    /// it end before it has seen all old ones. See the test
-    /// `a_pass_is_complete_although_tables_are_created_or_dropped`.
+    /// If a pass over all groups is running to find changed replicas, this lengthens it by
+    /// `changed`, the number of groups in tables that were just created or dropped. A pass ends
+    /// after a fixed number of groups, so new groups could otherwise make it end before it has seen
+    /// all old ones. See the test `a_pass_is_complete_although_tables_are_created_or_dropped`.
     pub(crate) fn on_tables_changed(&mut self, changed: usize) {
         if self.is_running() {
             self.left += changed;
         }
     }
 
-    /// Continues the pass with the next groups, at most as many as a wave has leases. It compares
-    /// their replicas in `known` with those that follow from the cluster record, and returns the
-    /// groups that differ, each with its new replicas. `known` and `catalog` must have the same
-    /// groups.
+    /// Continues the search for groups whose replicas have changed. For the next groups, at most
+    /// `wave_moves` of them, it compares the replicas in `known` with those that follow from the
+    /// cluster record. It returns the groups that differ, each with its new replicas. `known` and
+    /// `catalog` must have the same groups.
     pub(crate) fn next_slice(
         &mut self,
         known: &Assignments,

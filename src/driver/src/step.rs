@@ -116,8 +116,9 @@ impl Step<'_> {
         }
     }
 
-    /// Recomputes `self.timings`. Call it when the driver's role or `self.in_force` has changed
-    /// within a step.
+    /// Recomputes the timings that the rest of this step uses. Call it when the driver has become
+    /// active or inactive within a step, or after modifying `self.in_force`, which tracks the
+    /// switch from old timings to new ones.
     pub(crate) fn update_timings(&mut self, is_active: bool) {
         self.timings = self.in_force.timings(is_active);
     }

@@ -5,7 +5,9 @@
 //! A request stays pending until the store replies, however long that takes: a reply after a
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Each such repetition is a *copy*. Repeating a write is safe,
-//! because its conditions hold at most once, unless the store loses that write.
+//! because the store only accepts it if the stored state is the one that the driver expected. The
+//! first copy that is stored changes that state, so no second copy succeeds, unless the store loses
+//! the first.
 //!
 //! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
 //! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So

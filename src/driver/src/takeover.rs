@@ -11,11 +11,12 @@
 //! heartbeats are late, a standby sends *probes*, which are writes that change nothing. It takes
 //! over only after one has succeeded.
 //!
-//! **The active driver is impaired.** If it reaches no replica of some group, it stores with its
-//! heartbeats how many nodes it does reach. This number is its *reach*. It stores 0 if the store
-//! answers it too late to renew leases in time. A standby replaces it if for twice the takeover
-//! time it has reached more nodes, and the store has answered its probes quickly. Each such
-//! takeover raises the reach, so drivers with equal faults do not replace each other.
+//! **The active driver is impaired.** The number of nodes with which a driver has contact is its
+//! *reach*. If the active driver has contact with no replica of some group, it stores its reach
+//! with its heartbeats. It stores a reach of 0 if the store's replies come too late to renew leases
+//! in time. A standby takes over if its own reach has been larger for twice the takeover time, and
+//! the store has answered its probes quickly. The new driver always has a larger reach than the old
+//! one, so drivers with equal faults do not replace each other.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -49,8 +50,8 @@ pub(crate) struct Takeover {
     /// The epoch of the active driver, as far as this standby knows. It is 0 if the store has no
     /// epoch.
     pub epoch: Revision,
-    /// The revision of the last heartbeat that this standby has seen. When it takes over from a
-    /// silent driver, the store refuses that if it has stored another heartbeat since.
+    /// The revision of the last heartbeat that this standby has seen. The store refuses a takeover
+    /// from a silent driver if a heartbeat was stored after this revision.
     pub heartbeat: Revision,
     /// When this standby last saw a heartbeat or a new epoch. The active driver's silence is
     /// measured from here.
@@ -183,8 +184,9 @@ impl Takeover {
         {
             // The active driver is alive, but is cut off from nodes or has a slow link to the
             // store. It keeps sending heartbeats, so this takeover must succeed in spite of them.
-            // The usual takeover time without writes of the old driver has therefore not passed
-            // yet, and the new driver waits for it after the takeover. See the test
+            // But a new driver may only begin to work when the old one has stored nothing for the
+            // takeover time. So this driver lets that time pass after the takeover, before it
+            // becomes active. See the test
             // `standby_that_has_just_had_the_same_slow_store_does_not_take_over`.
             let active = report.nodes;
             step.emit(DriverEvent::ReachesMoreNodes { own, active });

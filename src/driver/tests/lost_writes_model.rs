@@ -1,7 +1,7 @@
 //! Checks the rules in `ledger/lost.rs` on a small model, by trying every order of events in which
-//! the store is restored from a backup. The model runs no code of the product. Some tests show that
-//! the rules are safe, and the others that each rule is needed, because the model finds two servers
-//! without it.
+//! the store is restored from a backup. The model runs none of leasehold's real code. Some tests
+//! show that the rules are safe. The others show that each rule is needed, because without it two
+//! nodes can serve at the same time.
 //!
 //! The model has one partition, two drivers, two nodes, and one restore to any earlier contents. At
 //! first node 0 serves a fresh lease of driver 0. Node 1 joins with its first lease, so a backup
@@ -10,9 +10,10 @@
 //! states and the counterexamples.
 //!
 //! Time passes in **ticks**. A **gap** is always an acknowledgement gap here: the store has
-//! acknowledged no request of a driver for at least the takeover time. A node **confirms** a batch
-//! by reporting that it has applied it. With that, it reports `held_until`, the expiration of a
-//! lease that it was serving and that a later batch has removed or shortened.
+//! acknowledged no request of a driver for at least the takeover time. A gap is **long** if it
+//! lasts for at least the takeover time plus one lease, and **short** otherwise. A node
+//! **confirms** a batch by reporting that it has applied it. With that, it reports `held_until`,
+//! the expiration of a lease that it was serving and that a later batch has removed or shortened.
 //!
 //! # Rules
 //!
@@ -24,11 +25,10 @@
 //!   a batch written since, and their `held_until` has passed.
 //! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only
 //!   the lease that it is serving. It refuses any other lease, even if later batches prolong it.
-//! * A **short gap** is shorter than the takeover time plus one lease. It begins no term. The
-//!   driver waits only if the lease was still valid when it sent the last acknowledged request. The
-//!   holder's confirmation ends that wait too.
-//! * A short gap does begin a term if a pending write replaces such a lease. The race that needs
-//!   this rule is shorter than a tick, so a unit test of the ledger covers it.
+//! * A short gap begins no term. The driver waits only if the lease was still valid when it sent
+//!   the last acknowledged request. The holder's confirmation ends that wait too.
+//! * A short gap does begin a term if a pending write replaces a lease that was still valid then.
+//!   The race that needs this rule is shorter than a tick, so a unit test of the ledger covers it.
 //!
 //! # Bounds
 //!
@@ -55,8 +55,8 @@ const LONG_LEASE_TICKS: u8 = 5;
 /// over, ended its wait for lost leases, and granted a lease.
 const LONG_GAP_TICKS: u8 = TAKEOVER_TICKS + LEASE_TICKS;
 
-/// A driver can have one read or write pending, and one heartbeat. These two constants are their
-/// indexes in `Driver::pending`.
+/// A driver can have one read or write pending, and one heartbeat. This is the index of the read or
+/// write in `Driver::pending`.
 const READ_OR_WRITE: usize = 0;
 const HEARTBEAT: usize = 1;
 
@@ -114,8 +114,8 @@ enum EarlyEnd {
     /// just taken over. This is unsafe if the store has acknowledged nothing for a long time.
     HoldersAfterAnyGap,
     /// A wait ends when the holders that the driver knows have confirmed, unless the driver has
-    /// just taken over, or its last acknowledged request was sent [`LONG_GAP_TICKS`] ago. This is
-    /// the rule of the product.
+    /// just taken over, or its last acknowledged request was sent at least [`LONG_GAP_TICKS`] ago.
+    /// This is the rule that leasehold follows.
     HoldersAfterShortGap,
 }
 
@@ -128,7 +128,7 @@ enum ShortGap {
     BeginsTerm,
     /// The driver delays the next lease only if the present one was still valid when the
     /// acknowledgements stopped, because only then can another driver have prolonged it. This is
-    /// the rule of the product.
+    /// the rule that leasehold follows.
     DelaysValidLeases,
 }
 
@@ -185,9 +185,9 @@ struct Request {
     is_reply_late: bool,
 }
 
-/// A driver's wait for one holder after a short acknowledgement gap, in which another driver may
-/// have prolonged that holder's lease. The holder can shorten the remaining `ticks` by applying a
-/// batch that is later than `since`.
+/// A driver's wait for one holder after an acknowledgement gap that was shorter than
+/// [`LONG_GAP_TICKS`]. During that gap, another driver may have prolonged this holder's lease. The
+/// holder can shorten the remaining `ticks` by applying a batch that is later than `since`.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct GapWait {
     since: Timestamp,
@@ -237,7 +237,7 @@ struct Node {
     /// the term changed.
     is_refused: bool,
     /// The ticks that are left of a lease which the node was serving when a batch removed or
-    /// shortened it. The product reports this as `held_until`.
+    /// shortened it. A real node reports the end of this time as `held_until`.
     held_ticks: u8,
     /// The ticks until the deadline of the node's last guard. The model assumes the worst case, in
     /// which a node gives out a guard whenever it may, and each request runs until its deadline.
@@ -274,7 +274,8 @@ enum Plan {
     /// The driver becomes the owner of the epoch at once, and sends a request to read the lease.
     TakeOver,
     Heartbeat,
-    /// Writes the lease unchanged, so that the nodes have a batch to confirm.
+    /// Writes the lease unchanged, so that there is a new batch. By applying it, a node can shorten
+    /// the driver's wait for lost leases.
     Rewrite,
     Prolong,
     /// Prolongs the lease, and makes all leases longer from now on.
@@ -560,9 +561,10 @@ impl Protocol {
         let driver = state.drivers[index].as_mut()?;
         let request = driver.pending[slot]?;
         let stored = request.reply?;
-        // A standby may have taken over between this request and the previous acknowledged one,
-        // even if their replies arrive close together. The time since the last reply needs no check
-        // here, because `next_state` checks it after each step.
+        // The driver sent this request at least the takeover time after the previous acknowledged
+        // one. A standby may have taken over between the two, even if their replies arrive close
+        // together. The time since the last reply needs no check here, because `next_state` checks
+        // it after each step.
         if self.gap_detection == GapDetection::AckOrSendGap && request.has_send_gap {
             self.on_gap(driver, state.clock);
         }
@@ -886,8 +888,8 @@ const PROTOCOL: Protocol = Protocol {
     max_slow_requests: 1,
 };
 
-/// Applies `change` to the product's rules, and searches the model until it finds a violation or
-/// has seen all states.
+/// Applies `change` to [`PROTOCOL`], the rules that leasehold follows. Then searches the model
+/// until it finds a violation or has seen all states.
 fn check(change: impl FnOnce(&mut Protocol)) -> impl Checker<Protocol> {
     let mut protocol = PROTOCOL;
     change(&mut protocol);
@@ -990,8 +992,9 @@ fn repeated_gaps_block_a_failover_only_if_each_begins_a_term() {
 }
 
 /// Node 1 joins and gets the lease, and then the store loses both the node and the lease. A
-/// restarted driver knows only node 0. If the confirmation of that node ended its wait, it would
-/// grant a lease while node 1 still serves.
+/// restarted driver knows only node 0. If the driver ended its wait for lost leases as soon as node
+/// 0 reports that it has applied a new batch (a *confirmation*), it would grant a lease while node
+/// 1 still serves.
 #[test]
 fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
     assert_two_servers(|config| {
@@ -1002,8 +1005,9 @@ fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
 }
 
 /// A driver keeps running, but the store acknowledges none of its requests for a long time.
-/// Meanwhile another driver gives the lease to node 1, and a restore erases that. The first driver
-/// knows only node 0 as a holder, so the confirmation of that node must not end its wait.
+/// Meanwhile another driver gives the lease to node 1, and a restore erases that grant. The first
+/// driver knows only node 0 as a holder. It must not end its wait for lost leases when node 0
+/// reports that it has applied a new batch (a *confirmation*), because node 1 may still serve.
 #[test]
 fn confirmations_do_not_suffice_after_a_long_gap() {
     assert_two_servers(|config| {
@@ -1068,8 +1072,10 @@ fn the_wait_on_a_doubtful_epoch_is_needed() {
     });
 }
 
-/// A node can have given out guards under a renewal that the store has lost. If it confirmed a new
-/// batch without reporting until when it held that lease, the driver would end its wait too early.
+/// A node can have given out guards under a renewal that the store has lost. So when it reports
+/// that it has applied a new batch, it must also report the expiration from that renewal
+/// (`held_until`). Otherwise the driver would end its wait for lost leases while these guards are
+/// still valid.
 #[test]
 fn held_until_is_needed() {
     assert_two_servers(|config| {

@@ -60,9 +60,9 @@ pub(crate) struct HeldLeases {
     pub welcome: Welcome,
     /// The node's estimate of the clock on which the leases expire.
     pub clock: ClusterClock,
-    /// Inputs that the replica gets later, such as the end of a wait before it accepts an offer.
-    /// The key is the local time at which they are due, and a number from `timer_count` that keeps
-    /// equal times apart.
+    /// Inputs that are passed to `self.replica` later, such as the end of a wait before the node
+    /// accepts an offer. The key is the local time at which they are due, and a number from
+    /// `timer_count` that keeps equal times apart.
     pub timers: BTreeMap<(LocalTime, u64), Vec<Input>>,
     pub timer_count: u64,
 }
@@ -78,8 +78,8 @@ impl HeldLeases {
         is_leaving: bool,
     ) -> Self {
         let mut replica = Replica::new(incarnation, view.welcome.max_skew);
-        // The node was told to leave before it had a replica. The replica must know that too, or
-        // the node would never count as having left.
+        // The node was told to leave before its first batch arrived, when this `Replica` did not
+        // exist yet. The `Replica` must be told too, or the node would never count as having left.
         if is_leaving {
             replica.leave(start_time, Duration::ZERO);
         }

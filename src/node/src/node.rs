@@ -89,8 +89,8 @@ pub enum NodeEnd {
 /// except that `cluster` then names the cluster that it has joined.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The name of the node's machine. From it, a driver sees whether the node runs on its own
-    /// machine, and chooses the compression accordingly.
+    /// The name of the node's machine. A driver compares it with the name of the driver's machine,
+    /// and chooses the compression depending on whether the two are the same.
     pub host: String,
     /// The availability zone of the node, if it has one. The driver spreads the replicas of each
     /// partition over as many zones as possible.
@@ -133,7 +133,8 @@ pub enum NodeOutput {
     /// The node is about to get the leases of these groups. Its service must get ready for them,
     /// and then call [`Node::on_ready`]. This only happens with [`Readiness::Confirmed`].
     Preparing(Vec<GroupId>),
-    /// The node has accepted an offer, or has declined it by naming the group's leader.
+    /// The node has accepted an offer, or has declined it. A node that declines names a better
+    /// holder: the node that is the raft leader of the group's replicas.
     Answered(LeaseGrantedResponse),
     /// The node has told the driver that it is ready to succeed the holders of these leases in a
     /// handover.
@@ -522,17 +523,17 @@ impl Node {
         self.finish_expired(now);
     }
 
-    /// Passes a driver's offers, or its request to prepare for a handover, to the replica. The
-    /// answers go to that driver.
+    /// Passes a driver's offers, or its request to prepare for a handover, to the node's
+    /// [`Replica`], which is the state machine that answers them. The answers go to that driver.
     fn on_offers(&mut self, now: LocalTime, driver: usize, inputs: Vec<Input>) {
         let clock = self.link(driver).and_then(|link| link.driver);
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
-            // While the node follows no driver, no heartbeat corrects `held.clock`, which can be
-            // far behind after a freeze. The replica would then ignore these offers, because their
-            // timestamps seem to be in the future. The next batch would correct the clock, but the
-            // driver might write none until an offer is answered. So the node takes the clock of
-            // the offering driver now.
+            // `held.driver` is the driver whose heartbeats correct `held.clock`. While there is
+            // none, that clock can be far behind after a freeze of the machine. The node would then
+            // ignore these offers, because their timestamps seem to be in the future. The next
+            // batch would correct the clock, but the driver might write none until an offer is
+            // answered. So the node takes the clock of the offering driver now.
             if let Some(DriverView { welcome, clock }) = clock.filter(|_| held.driver.is_none())
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
                 && offered >= own + welcome.max_skew
@@ -673,12 +674,14 @@ impl Node {
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
-            // A driver that gets `done_until` replaces a lease at once if the expiration that it
-            // knows is not later than that time. This is unsafe if the node has got a later
-            // expiration for the same lease, from another driver or in a batch that the store has
-            // lost. So only the sender of the node's batch gets `done_until`, and only once it also
-            // covers the leases that this batch has removed or shortened (`held_until`). See the
-            // test `done_goes_only_to_the_driver_of_the_last_batch_and_not_while_leases_are_lost`.
+            // `done_until` is the node's promise never again to use a lease that expires by that
+            // time. A driver that gets it replaces a lease at once if the expiration that the
+            // driver knows is not later. This is unsafe if the node has got a later expiration for
+            // the same lease, from another driver or in a batch that the store has lost. So the
+            // node sends `done_until` only to the driver of its current batch. It also waits until
+            // `done_until` has reached `held_until`, which is the latest expiration that a lease
+            // had before a batch removed or shortened it. See the test
+            // `done_goes_only_to_the_driver_of_the_last_batch_and_not_while_leases_are_lost`.
             if held.term.driver == driver && report.leases.held_until <= report.done_until {
                 status.done_until = report.done_until;
             }
@@ -895,8 +898,9 @@ impl Node {
             .push(NodeOutput::Applied(Arc::new(update), changes));
     }
 
-    /// Gives inputs to the replica and carries out its outputs: it sends the answers to the
-    /// drivers, and sets timers for the work that takes time.
+    /// Gives inputs to the node's [`Replica`], the state machine that answers offers and prepares
+    /// for handovers. Then sends the resulting messages to the drivers, and sets timers for the
+    /// work that takes time.
     ///
     /// The inputs are dropped if the node has not got a batch and a driver's time yet. That is
     /// harmless for offers, because the driver repeats them.
@@ -981,9 +985,9 @@ impl Node {
     }
 
     /// Does the work that is due at `now`, such as time-outs of connections, delayed answers to
-    /// offers and the expiration of leases. Call it no later than
-    /// [`next_tick_at`](Self::next_tick_at), and than each driver's
-    /// [`next_transmit_at`](Self::next_transmit_at).
+    /// offers and the expiration of leases. Call it at the latest when
+    /// [`next_tick_at`](Self::next_tick_at) is reached, or the
+    /// [`next_transmit_at`](Self::next_transmit_at) of any driver.
     pub fn tick(&mut self, now: LocalTime) {
         self.detect_pause(now);
         self.connections()
@@ -1047,9 +1051,10 @@ impl Node {
 
     // The following methods are for the code that serves requests under the node's leases.
 
-    /// The replica, which decides what the node serves, and the cluster time to pass to its
-    /// methods. That time is the node's estimate, rounded down to a millisecond. `None` before the
-    /// first batch, and after a [`failure`](Self::failure).
+    /// Returns the [`Replica`], which is the part of the node that decides which groups it serves,
+    /// and the cluster time to pass to the methods of that `Replica`. This time is the node's
+    /// estimate, rounded down to a millisecond. `None` before the first batch, and after a
+    /// [`failure`](Self::failure).
     #[inline]
     pub fn replica(&self, now: LocalTime) -> Option<(&Replica, ClusterTime)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;

@@ -3,9 +3,9 @@
 //! may serve does not depend on this file.
 //!
 //! If only the process was stopped, the monotonic clock shows the pause as a long time between two
-//! runs. If the whole machine was *frozen*, that clock has stood still, and only the wall clock
-//! jumps ahead. Such a jump can also mean that the clock was set, so a freeze is only *suspected*
-//! until the node has got the driver's time again.
+//! calls of [`PauseDetector::on_run`]. If the whole machine was *frozen*, the monotonic clock has
+//! stood still, and only the wall clock jumps ahead. Such a jump can also mean that the wall clock
+//! was set, so a freeze is only *suspected* until the node has got the driver's time again.
 
 use std::time::Duration;
 
@@ -100,8 +100,9 @@ impl PauseDetector {
     }
 
     /// Decides whether a forward step of the wall clock was a freeze of the machine. `cluster_time`
-    /// must be based on a driver's reply from after the step. If it has advanced further than the
-    /// monotonic clock, the machine was frozen for the difference.
+    /// must be based on a reply that a driver has sent after the step. If cluster time has advanced
+    /// further since the step than the node's monotonic clock has, the machine was frozen for the
+    /// difference.
     pub(crate) fn on_time_measured(&mut self, now: LocalTime, cluster_time: ClusterTime) {
         let Some(step) = self.suspected_freeze.take() else {
             return;

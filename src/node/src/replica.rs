@@ -3,10 +3,13 @@
 //! decided in `right.rs`.
 //!
 //! One `Replica` handles all groups of its node. It assumes that the replicas of each group form a
-//! raft group, as in Apache Ignite: a node accepts an offer only if it is the group's leader or the
-//! offer is *forced*, and only after it has *caught up*, which means that its copy of the group's
-//! data is up to date. The replica does none of that work itself. It asks for it with an
-//! [`Output`], and learns from a later [`Input`] that it is finished.
+//! raft group, as in Apache Ignite. A node accepts an offer only if it is the group's leader, or if
+//! the offer is *forced*, which means that the driver tells the node to accept anyway and to become
+//! the leader. Before it accepts, the node must also *catch up*, that is, bring its copy of the
+//! group's data up to date.
+//!
+//! `Replica` does not copy data or change the raft leader itself. It asks its caller to do so with
+//! an [`Output`], and learns from a later [`Input`] that the node has caught up.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -406,8 +409,9 @@ impl Replica {
         let Some(pending) = self.offers.get_mut(&group) else {
             return;
         };
-        // Ignore the end of work that was for an earlier offer of the group, or for an offer that
-        // the node has already answered.
+        // The catching up or the wait that has just ended can have been for an earlier offer of the
+        // group, or for an offer that the node has already answered. There is then nothing to
+        // accept.
         if pending.offer.start != start || pending.state != OfferState::CatchingUp {
             return;
         }

@@ -179,12 +179,12 @@ impl Right {
     }
 
     /// Makes the node **done** with the leases that have expired, which is a promise never to serve
-    /// under them again. Does nothing while a request runs under one of them. Returns the new
-    /// [`done_until`](Self::done_until) if it has advanced. The drivers should get it at once,
-    /// because a handover may be waiting for it.
+    /// under them again. The promise is put off while a request runs under one of them. Returns the
+    /// new [`done_until`](Self::done_until) if it has advanced. The drivers should get it at
+    /// once, because a handover may be waiting for it.
     ///
-    /// Call it at [`next_expiration`](Self::next_expiration), after new leases, and after the end
-    /// of a request.
+    /// Call it at [`next_expiration`](Self::next_expiration), after applying a batch, and after the
+    /// end of a request.
     ///
     /// `is_stale` says whether a group has a [stale](crate::stale) lease, which is a stored lease
     /// that the node refuses to serve and has removed from its own batch.

@@ -20,8 +20,9 @@ use crate::replica::{Input, Output};
 /// The node's service counts as down when it has failed this many health checks in a row.
 const MAX_FAILED_CHECKS: u32 = 2;
 
-/// When a node accepts an offered lease, or tells the driver that it is ready for a handover. A
-/// service may need time before that, for example to load the group's data.
+/// Determines how soon a node is ready for a new lease. Until it is ready, the node neither accepts
+/// the offer nor answers the Prepare of a handover. The program that answers requests under the
+/// node's leases (its *service*) may need that time, for example to load the group's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Readiness {
     /// The node is ready at once, because its service needs no preparation.

@@ -160,8 +160,11 @@ impl Assumptions {
     }
 
     /// Notes a broken assumption if a restore from a backup keeps the store offline for too short a
-    /// time. The restore can erase a takeover, and only a long downtime makes the replaced driver
-    /// suspect that it has missed something.
+    /// `downtime`.
+    ///
+    /// The restore can erase a takeover, and so give the epoch back to the driver that was
+    /// replaced. That driver is only certain to begin a new term, and to wait for the leases that
+    /// its successor has granted, if the store has acknowledged none of its writes for a long time.
     fn check_restore(&mut self, cluster: &Cluster, downtime: Duration) {
         // Shortly after a change of the timings, some drivers still use the old values. So compute
         // the required downtime from the largest values that any driver uses.

@@ -130,7 +130,8 @@ pub fn run(
 /// An observer that may also read the state of the checker. The chart of `check --html` is recorded
 /// through this trait.
 pub(crate) trait CheckObserver {
-    /// The ordinary [`Observer`] to which the simulation reports its events.
+    /// Returns this value as an [`Observer`], so that it can be passed to `Simulation::step` and
+    /// receive the events of the simulation.
     fn observer(&mut self) -> &mut dyn Observer;
 
     /// Called after each step of the simulation, when the checker has finished checking it.

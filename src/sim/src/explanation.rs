@@ -82,8 +82,9 @@ impl Explanation {
         }
     }
 
-    /// Returns a message about each assumption of the safety argument that the run has broken. If
-    /// there is one, the violation is not necessarily a bug.
+    /// leasehold guarantees safety only under certain assumptions, for example that clocks agree
+    /// within the maximum skew. This returns a message for each such assumption that the run has
+    /// broken. If the list is not empty, the run's violation is not necessarily a bug.
     pub fn broken_assumptions(&self) -> Vec<String> {
         self.assumptions.broken()
     }

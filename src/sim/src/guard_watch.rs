@@ -1,6 +1,7 @@
-//! Follows which nodes give guards for one partition, which shows who would really serve it. The
-//! transcript and the explanation of a violation ask every node after each event. That would print
-//! the same lines over and over, so [`GuardWatch`] returns only the answers that have changed.
+//! Follows which nodes give guards for one partition, and so would really serve it. Two observers
+//! use this: the transcript, which prints the events of a run, and the explanation of a violation.
+//! After each event, they ask every node for a guard. Printing all answers would repeat the same
+//! lines over and over, so [`GuardWatch`] returns only the answers that have changed.
 
 use std::collections::BTreeMap;
 

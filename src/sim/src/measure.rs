@@ -528,9 +528,9 @@ impl LeaseGaps {
                 self.ended_at.get_or_insert_with(old.group, || now);
             }
         }
-        // A partition can regain a valid lease without appearing in `update.changes`, which does
-        // not list renewals: a driver with a slow clock can renew a lease that has already expired.
-        // So look up each partition without a lease in the new batch.
+        // A driver with a slow clock can renew a lease that has already expired. The partition then
+        // has a valid lease again, but does not appear in `update.changes`, which omits renewals.
+        // So for each partition in `ended_at`, check the new batch itself for a valid lease.
         let batch = &update.batch;
         self.ended_at.retain(|group, ended_at| {
             let accepted = batch.get(*group).filter(|row| row.is_accepted());

@@ -125,8 +125,9 @@ impl Search<'_> {
         self.outcome = outcome;
     }
 
-    /// Runs a simplified scenario. It replaces `best`, and the result is true, if it violates the
-    /// same invariant and keeps each assumption of the safety argument that `best` has kept.
+    /// Runs the simplified scenario `candidate`, and returns whether it has become the new `best`.
+    /// To become `best`, the candidate must violate the same invariant, and must keep each
+    /// assumption of the safety argument that `best` has kept.
     fn try_candidate(&mut self, mut candidate: Scenario) -> bool {
         if candidate.validate().is_err() || self.is_over() {
             return false;

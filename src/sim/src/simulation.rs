@@ -390,8 +390,9 @@ impl Simulation {
     /// or damaged also give `None` rather than an error, because an error would end the simulation.
     fn read_leases(&self) -> Result<Option<StoredState>, ReadError> {
         match records::read(&*self.store, None) {
-            // A restore has brought back leases that a fault had damaged earlier, for example. See
-            // the scenario `restore-brings-back-damaged-leases`.
+            // A stored snapshot or delta is missing or damaged. This happens, for example, if a
+            // restore brings back leases that a fault had damaged earlier. See the scenario
+            // `restore-brings-back-damaged-leases`.
             Err(ReadError::Record(error)) if error.is_loss() => Ok(None),
             state => state,
         }

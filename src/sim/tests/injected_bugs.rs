@@ -51,10 +51,10 @@ operation = [
 ]
 ";
 
-/// A scenario for the bug `WrongClockIgnored`, with which the driver offers leases to a node whose
-/// clock is wrong. The driver's messages, from which node1 learns the time, take 8 s to reach it,
-/// so node1's clock gets ahead by more than the maximum skew of 1 ms. Tables are then created, so
-/// that the driver has new leases to offer.
+/// A scenario for the bug `WrongClockIgnored`, which makes the driver offer leases to a node whose
+/// clock is wrong. node1 corrects its drifting clock with the time in the driver's messages, but
+/// these take 8 s to reach it. In that time its clock drifts ahead by more than the maximum skew of
+/// 1 ms. Tables are then created, so that the driver has new leases to offer.
 const FAST_CLOCK: &str = "
     duration = '3m'
     cluster = { tables = 2, partitions = 6 }

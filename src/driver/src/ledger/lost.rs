@@ -86,8 +86,8 @@ pub enum WaitReason {
     /// that earlier drivers have granted.
     BecameActive,
     /// The driver has seen a sign of lost writes. Either the store had another batch than the one
-    /// that the driver wrote last, or a node has reported a valid lease that is missing from the
-    /// node's newest batch.
+    /// that the driver wrote last, or a node has reported that a lease which it got in an earlier
+    /// batch is missing from its newest batch, although that lease can still be valid.
     UnexpectedLeases,
     /// The store has acknowledged none of the driver's writes for so long that another driver may
     /// have been active meanwhile.

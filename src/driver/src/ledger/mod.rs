@@ -1,11 +1,12 @@
 //! The safety rules of a driver. The rest of the driver is policy: it decides which leases to
 //! grant, renew or move, and asks this module for each change. Whatever the policy asks for, no
-//! group gets two servers.
+//! group is served by two nodes at the same time.
 //!
 //! [`Ledger`] holds the *committed* leases, which are those that the driver knows to be in the
 //! store. Each step in the life of a lease, from the grant to the removal, takes the same path:
 //!
-//! 1. [`Ledger::draft`] returns a [`Draft`] of the next batch, which refuses unsafe changes.
+//! 1. [`Ledger::draft`] returns a [`Draft`], which collects the changes for the next batch and
+//!    refuses the unsafe ones.
 //! 2. [`Ledger::next_batch`] turns the allowed changes into a batch that can be sent to the store.
 //! 3. [`Ledger::on_write_reply`] makes that batch the committed one, once the store has it.
 //!
@@ -216,7 +217,8 @@ impl Ledger {
     }
 
     /// Makes new leases wait if the store has acknowledged no write for so long that another driver
-    /// may have been active meanwhile. Call it before [`draft`](Self::draft).
+    /// may have been active meanwhile. Call it before planning the next batch with
+    /// [`draft`](Self::draft).
     pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
         self.lost.check_epoch(Duration::ZERO, env);
     }
@@ -306,7 +308,7 @@ impl Ledger {
         }
     }
 
-    /// Applies the changes of a draft to a copy of the committed batch, and returns the result for
+    /// Applies the planned `changes` to a copy of the committed batch, and returns the result for
     /// the store. From this call on, the ledger assumes that nodes may get the new batch, because a
     /// write can be stored even if its reply is lost.
     pub(crate) fn next_batch(
@@ -461,8 +463,8 @@ mod tests {
         }
     }
 
-    /// A ledger with two accepted leases that expire at 5 s, of which that of partition 1 is
-    /// denied. Its wait for lost leases is over.
+    /// A ledger in which partitions 0 and 1 have accepted leases that expire at 5 s. The lease of
+    /// partition 1 is denied. The ledger's wait for lost leases is over.
     fn ledger() -> Ledger {
         let lease = |partition| Lease {
             prolongable: partition == 0,

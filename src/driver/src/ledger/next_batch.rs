@@ -1,4 +1,4 @@
-//! The step between a finished draft and the write request for the store.
+//! Turns the next batch, once it has been planned, into a write request for the store.
 //!
 //! A write has two parts. The ledger decides what matters for safety, which is the leases and the
 //! conditions of the write ([`NextBatch`]). `writer.rs` adds the rest, such as the format

@@ -1,6 +1,6 @@
-//! [`Draft`] is the only code of a driver that grants, publishes, prolongs, denies, hands over or
-//! removes a lease. `renewal.rs` calls it while it plans the next batch, and each method refuses a
-//! change that would break one of these rules:
+//! A [`Draft`] is the next batch while it is being planned. Its methods are the only code of a
+//! driver that grants, publishes, prolongs, denies, hands over or removes a lease. `renewal.rs`
+//! calls these methods, and each of them refuses a change that would break one of these rules:
 //!
 //! 1. **An accepted lease keeps its holder, and never ends before its expiration.**
 //! 2. **The next lease starts after that expiration.** It is stored only when the expiration has
@@ -34,8 +34,9 @@ use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::lost::LostLeases;
 
-/// The changes that a [`Draft`] has allowed. Only the ledger can fill them in, so no change reaches
-/// the next batch without being checked.
+/// The changes to the leases that are planned for the next batch, and that have passed the safety
+/// checks of [`Draft`]. Only the ledger can fill them in, so no change reaches the next batch
+/// without being checked.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// The new lease of each changed group. `None` removes the lease.
@@ -232,7 +233,7 @@ impl Draft<'_> {
     /// it, except those of the `excepted` groups and those that are unaccepted or denied. In
     /// addition, each lease in `rows` is renewed one by one, if it may be prolonged.
     ///
-    /// A lease that this draft has already changed is left as it is.
+    /// If another change of a lease is already planned for the next batch, that change is kept.
     pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
         let batch = self.batch;
         let old_common = self.batch.common_expiration();
@@ -279,7 +280,8 @@ impl Draft<'_> {
 
     /// Denies a lease, so that it is not prolonged any more, and names `successor` as its
     /// candidate. An accepted lease keeps its expiration, and an unaccepted one ends at once.
-    /// Returns false if the lease has expired, or if this draft has already changed it.
+    /// Returns false if the lease has expired, or if another change of it is already planned for
+    /// the next batch.
     pub(crate) fn deny(&mut self, row: &Row, successor: Option<NodeName>) -> bool {
         if self.has_lapsed(self.expiration(row)) || self.is_changed(row) {
             return false;
@@ -319,8 +321,8 @@ impl Draft<'_> {
             <= self.time
     }
 
-    /// Whether the draft gives any accepted lease a later expiration. This is expensive, because it
-    /// may have to look at every lease.
+    /// Whether the batch that is being planned gives any accepted lease a later expiration. This
+    /// check is expensive, because it may have to look at every lease.
     pub(crate) fn prolongs_any(&self) -> bool {
         let common = self
             .changes
@@ -338,8 +340,8 @@ impl Draft<'_> {
         self.changes.leases.contains_key(&row.group())
     }
 
-    /// Puts a group's new lease into the draft, or removes its lease if `new` is `None`. The caller
-    /// must have checked that the change is safe.
+    /// Gives a group the lease `new` in the batch that is being planned, or removes the group's
+    /// lease if `new` is `None`. The caller must have checked that the change is safe.
     fn set(&mut self, group: GroupId, new: Option<Lease>) {
         debug_assert!(self.keeps_rules(group, new.as_ref()));
         self.changes.leases.insert(group, new);

@@ -10,8 +10,9 @@
 //! might learn of an earlier end too late. In a planned move the wait costs nothing, because the
 //! holder serves meanwhile. What a handover shortens is the interruption after the expiration:
 //!
-//! * **Ready** replaces the offer and its answer, so the next lease is stored as accepted. It can't
-//!   be stored as an offer in advance, because a batch has only one lease for each group.
+//! * **Ready** replaces the offer and its answer, so the next lease is stored as accepted. The
+//!   driver can't simply make an ordinary offer early: an offer must be stored before it is sent,
+//!   and a batch has only one lease for each group, which is still the current lease.
 //! * **Done** replaces the wait for the maximum skew. With it, the holder promises never again to
 //!   use a lease that expires by a certain time. The expiration of a lease only grows, so if the
 //!   promise covers the stored expiration, it also covers each older batch that may still reach the

@@ -321,8 +321,9 @@ impl WaveInput<'_> {
             && self.handovers.of(row).is_none()
     }
 
-    /// The nodes to which the lease of a group may move for balance: those in `trusted` that have a
-    /// voting replica of it.
+    /// The nodes to which the lease of a group may move for balance. They have a voting replica of
+    /// the group, and are in `trusted`, the list of healthy nodes that have not failed or restarted
+    /// recently.
     fn successors(&self, group: GroupId) -> impl Iterator<Item = (&NodeName, NodeId)> {
         let topology = &self.roster.topology;
         self.roster
@@ -411,8 +412,8 @@ impl<'a> Wave<'a> {
         self.leases_read >= self.input.max_leases_read
     }
 
-    /// Plans moves that even out the total number of leases of each node, unless these totals are
-    /// already within the tolerance.
+    /// Plans moves that even out the nodes' total numbers of leases. It plans none if these totals
+    /// differ by at most one, or by at most [`TOLERANCE_PERCENT`] percent of the average.
     fn even_totals(&mut self, search: &mut Search) {
         let shares = &self.totals.of_holders;
         let trusted = self.input.trusted;

@@ -141,8 +141,8 @@ impl Offers {
         self.resend_due(time, step);
     }
 
-    /// Removes the offers that are answered or replaced, and adapts the limit to `delay`, which
-    /// says how late this tick is.
+    /// Removes the offers that are answered or replaced, and adapts the limit of unanswered offers
+    /// to the driver's load. That load is judged by `delay`, which says how late this tick is.
     fn update_limit(&mut self, delay: Duration, timings: &Timings) {
         let had_offers = !self.batches.is_empty();
         self.batches.retain_mut(|batch| {

@@ -178,8 +178,9 @@ pub(crate) struct Preference<'a> {
 /// 2. Nodes that are draining come last.
 /// 3. Fewer recent absences, such as crashes, are better. A node that the next criterion prefers is
 ///    forgiven one absence.
-/// 4. A successor that was named in a denial comes first. Any other proposed node comes first only
-///    if it has less than an even share of the leases. The node that has resigned comes last.
+/// 4. The node in `preference.proposal` comes first if a denial has named it as the successor. If
+///    it is proposed for another reason, for example as the previous holder, it comes first only if
+///    it has fewer leases than the average. The holder whose lease was denied comes last.
 /// 5. Fewer leases of the group's table are better, and then fewer leases in all.
 /// 6. The smallest hash of name and group wins, which spreads the leases over the nodes. Without
 ///    [`Rules::spreads_offers`], the smallest name wins.

@@ -53,8 +53,8 @@ const WRONG_CLOCK_DURATION: Duration = Duration::from_secs(5);
 /// leases.
 const FAST_CLOCK_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
-/// A node counts as stalled when it has reported expired leases at least twice, this far apart,
-/// although the stored leases were valid.
+/// A node counts as stalled (up, but not serving) when it has reported expired leases twice
+/// although the stored leases were valid, and the two reports are at least this far apart.
 const STALL_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
 /// After a single crash or other unannounced absence, other nodes are preferred for this long,
@@ -136,8 +136,10 @@ impl Progress {
         }
     }
 
-    /// Forgets old reports of expired leases, and returns whether the node now counts as serving,
-    /// suspected or stalled.
+    /// Forgets old reports of expired leases, and returns the node's new state. The node is
+    /// *suspected* of not serving if it has recently reported expired leases, or if its next report
+    /// is overdue. It is *stalled*, which means up but not serving, if it has reported expired
+    /// leases repeatedly, or has stopped reporting.
     fn next_state(&mut self, now: LocalTime, timings: &Timings) -> ProgressState {
         let silent_for = timings.tick.times(self.silent_ticks);
         // A stalled node (one that is up, but does not serve) is losing its leases. Its reports of
@@ -311,9 +313,9 @@ impl NodeHealth {
         is_new
     }
 
-    /// Records a report that has shown a node's clock to be right. Returns whether an earlier
-    /// message had shown it to be wrong. It then still counts as wrong until
-    /// [`expire`](Self::expire) removes its entry.
+    /// Records a report that has shown a node's clock to be right. Returns whether the clock is
+    /// listed in `wrong_clocks` because of an earlier message. Such a clock still counts as wrong
+    /// until [`expire`](Self::expire) removes it from that list.
     pub(crate) fn record_correct_clock(
         &mut self,
         node: NodeId,
@@ -466,8 +468,9 @@ impl NodeHealth {
         }
     }
 
-    /// How often a node has recently gone down without announcing it. With `is_preferred`, one
-    /// absence is forgiven, so that a holder which was briefly away can get its leases back.
+    /// How often a node has recently gone down without announcing it. Pass `is_preferred` if the
+    /// node would be the first choice for a lease, for example as its previous holder. One absence
+    /// is then not counted, so that a holder which was briefly away can get its leases back.
     pub(crate) fn absences(&self, name: &str, is_preferred: bool) -> u32 {
         inject!(FlappingNodeIgnored, return 0);
         self.absences.get(name).map_or(0, |absences| {
@@ -518,7 +521,7 @@ impl NodeHealth {
     }
 
     /// Whether a node is up but does not serve, because renewals don't reach it, its reports have
-    /// stopped, or its service is down.
+    /// stopped, or the program that answers its requests is down.
     pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
         inject!(StalledHolderKept, return false);
         self.progress.get(&node).is_some_and(|progress| {
@@ -543,7 +546,8 @@ impl NodeHealth {
     }
 
     /// Whether a node would serve a new lease, as far as the driver knows: it is up, its reports
-    /// show no sign of missed renewals, its service is running, and its clock is right.
+    /// show no sign of missed renewals, the program that answers its requests is running, and its
+    /// clock is right.
     pub(crate) fn can_serve(&self, node: NodeId) -> bool {
         self.progress.get(&node).is_some_and(|progress| {
             progress.state == ProgressState::Serving && !progress.is_service_down

@@ -53,8 +53,9 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
-    /// **Decides whether a node can take leases**: it is up and not draining, and neither its
-    /// clock, its connection nor its service keeps it from serving.
+    /// **Decides whether a node can take leases**: it is up and not draining, its clock is right,
+    /// renewals and reports get through between it and the driver, and the program that answers its
+    /// requests is running.
     ///
     /// The driver uses this test when it places the replicas of a new table or of a removed node,
     /// and when it balances leases by count or by load. A node that fails the test gets a lease
@@ -73,18 +74,21 @@ impl Roster {
         self.leaving.contains_key(&node.id) && self.up.is_leaving(node)
     }
 
-    /// Whether every group has a voting replica on a node that is up and not
-    /// [stalled](NodeHealth::is_stalled). This reads all groups.
+    /// Whether every group has a voting replica on a node that is up and not stalled. A node is
+    /// [stalled](NodeHealth::is_stalled) if it does not serve although it is up, for example
+    /// because renewals don't reach it. This method reads all groups.
     pub(crate) fn has_server_for_each_group(&self) -> bool {
         self.assignments
             .values()
             .all(|assignment| self.has_unstalled_candidate(assignment))
     }
 
-    /// Whether a group has a voting replica on a node that is up and not
-    /// [stalled](NodeHealth::is_stalled). Unlike
-    /// [`has_serving_candidate`](Self::has_serving_candidate), this also counts a node that is only
-    /// suspected of a stall, or whose clock is slow.
+    /// Whether a group has a voting replica on a node that is up and not stalled. A node is
+    /// [stalled](NodeHealth::is_stalled) if the driver has confirmed that it does not serve, for
+    /// example because renewals don't reach it.
+    ///
+    /// Unlike [`has_serving_candidate`](Self::has_serving_candidate), this also counts a node whose
+    /// stall is not confirmed yet, or whose clock is slow.
     pub(crate) fn has_unstalled_candidate(&self, assignment: &Assignment) -> bool {
         candidates(assignment, &self.topology)
             .filter_map(|name| self.topology.id_of(name))
@@ -221,8 +225,8 @@ impl Roster {
         has_any_recovered || (!changed.is_empty() && self.health.has_stalled_nodes())
     }
 
-    /// Sets `topology` to the nodes that are up, without those whose clock is fast. Returns whether
-    /// that has changed it.
+    /// Sets `topology` to the nodes that are up, without those whose clock is confirmed to be fast.
+    /// Returns whether `topology` has changed.
     fn update_eligible(&mut self, step: &Step<'_>) -> bool {
         let mut eligible = self.up.clone();
         self.health.remove_fast_clocks(&mut eligible, &step.timings);

@@ -3,8 +3,12 @@
 //!
 //! A driver waits after it has become active, after it has found that the store has lost writes,
 //! and after an *acknowledgement gap*, in which the store has acknowledged none of its writes for
-//! the takeover time. These tests mostly make such a gap by pausing the driver. A node *confirms* a
-//! batch by reporting that it has applied it, which can end the wait after a short gap early.
+//! the takeover time. These tests mostly make such a gap by pausing the driver. The gap is *long*
+//! if another driver could have taken over and published new leases during it, and *short*
+//! otherwise.
+//!
+//! A node *confirms* a batch by reporting that it has applied it. After a short gap, a holder's
+//! confirmation lets the driver stop waiting early.
 
 use std::time::Duration;
 
@@ -83,8 +87,8 @@ fn take_over(first: &Harness) -> Harness {
 }
 
 /// Returns a driver that has just been paused for the takeover time, and the lease of group 0. Each
-/// node holds one lease. That of group 0 was denied before the pause and has expired during it, so
-/// the group needs a new lease.
+/// node holds one lease. The lease of group 0 was denied before the pause and has expired during
+/// the pause, so the group needs a new one.
 ///
 /// A standby could have taken over and prolonged the old lease during the pause, so the driver must
 /// delay the new one.
@@ -341,8 +345,9 @@ fn short_pause_does_not_delay_a_new_table() {
 /// normally only delays the replacement of existing leases.
 ///
 /// The reason is that a restore during the pause can have erased the takeover, so that the previous
-/// driver was active again. A late copy of the takeover can then have been stored, which hides all
-/// this.
+/// driver was active again. The store can then have executed a delayed duplicate of the takeover
+/// request. The paused driver would have the epoch again, and could not see that it had ever lost
+/// it.
 #[test]
 fn short_pause_restarts_the_wait_after_a_takeover() {
     let mut harness = take_over(&Harness::with_leases(3));

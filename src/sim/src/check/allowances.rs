@@ -52,9 +52,9 @@ pub(crate) struct Allowances {
     /// If the cluster is recovering from the faults of a single node, the index of that node.
     /// `None` if the faults hit several nodes, a driver or the store.
     recovering_node: Option<usize>,
-    /// Until this time, the renewals of leases can be almost too late already, because the driver
-    /// is granting the first leases, is being replaced, or has to repeat a write. The checker then
-    /// accepts lapses even after a fault that is normally harmless.
+    /// Until this time, renewals may have no margin left, because the driver is granting the first
+    /// leases, is being replaced, or has to repeat a write. If a further fault happens before this
+    /// time, the checker accepts lapses even if that fault is normally harmless.
     pub margin_used_until: ClusterTime,
 }
 

@@ -84,9 +84,10 @@ pub struct Budgets {
 pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
     let timings = &scenario.timings;
     let network = &scenario.network;
-    // A standby notices only at its next tick that the takeover time has passed. It then needs
-    // requests to take the epoch, to read the leases and to renew them. The two message delays are
-    // for events that reach a process through its watch of the store.
+    // A standby notices only at its next tick that the takeover time has passed. It must then take
+    // the epoch, read the leases and renew them, for which the budget allows the time of four
+    // requests to the store. The two message delays are for the notifications with which the
+    // store's watch tells processes of a write, such as the renewal.
     let budget = timings.takeover
         + timings.tick
         + 4 * network.max_request()

@@ -90,9 +90,10 @@ struct Register {
     node_id: NodeId,
     /// When the last write happened, on the simulator's own clock.
     written_at: ClusterTime,
-    /// Until when a client is really running a request with the highest token, but at most until
-    /// the deadline of its guard. Zero if all requests have ended at once. Another node that
-    /// serves before this time is a violation, even if this node has sent Done for the lease.
+    /// The time at which the clients' last request with the highest token ends, but no later than
+    /// the deadline of its guard. Zero if no client has kept its guard beyond the moment of its
+    /// write. It is a violation if another node serves before this time, even if `node` has sent
+    /// Done for the lease.
     kept_until: ClusterTime,
 }
 
@@ -560,10 +561,10 @@ impl ClientCheck {
         check_failed(Invariant::FinalDone, group, first, second)
     }
 
-    /// Checks that a node has the right to give this guard. It must have received the lease as its
-    /// own and as accepted, the lease must have started, and the guard's deadline must not be after
-    /// the expiration. The lease also must not have been expired when the node learned of a new
-    /// term.
+    /// Checks that a node has the right to give this guard. The node's batch must contain an
+    /// accepted lease that names the node, the lease must have started, and the guard's deadline
+    /// must not be after the lease's expiration. If the lease had already expired when the node
+    /// learned of a new term, it is stale, and gives no right to serve even after a renewal.
     fn check_right_to_serve(
         &self,
         cluster: &Cluster,

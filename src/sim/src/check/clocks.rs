@@ -2,10 +2,13 @@
 //! checks test the first lemmas of the safety argument in docs/ARCHITECTURE.md.
 //!
 //! A node's estimate of cluster time must never be behind its driver's clock, or the node would
-//! serve for too long. A driver's timestamps can be pushed forward by the timestamps that it
-//! receives from other processes. They must still not run ahead of what the drivers' clocks show
-//! (their *physical* time), or the driver would replace leases too early. In names, *true time* is
-//! the simulator's own clock.
+//! serve for too long.
+//!
+//! A driver moves its timestamps forward when it receives a later timestamp from another process.
+//! Even so, the driver's timestamps must not run ahead of the highest time that any driver's clock
+//! has shown (the *physical* time), or the driver would replace leases too early.
+//!
+//! `true_time` in this file is the time on the simulator's own clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,9 +73,13 @@ impl ClockCheck {
 
     /// Checks that a driver does not become active while a stored lease lasts too long. At the
     /// moment when the driver read the leases, each must have had at most the lease interval plus
-    /// the maximum skew left on the driver's clock. The reason is that the next driver can take
-    /// over right after that read, and waits only for leases of that length. `longest` has the
-    /// longest timings that any driver can be using.
+    /// the maximum skew left on the driver's clock.
+    ///
+    /// The reason is that another driver can take over right after that read. In case the store has
+    /// lost leases, the other driver waits before it grants new ones, but a lease with more time
+    /// left could outlast that wait.
+    ///
+    /// `longest` has the longest timings that any driver can be using.
     pub(crate) fn on_active(
         &self,
         cluster: &Cluster,

@@ -353,8 +353,9 @@ impl CommandCheck {
         }
     }
 
-    /// Continues from the cluster record that is left in the store after a crash or a loss of
-    /// writes.
+    /// Reads the cluster record that is left in the store after a crash or a loss of writes. The
+    /// check will compare the next stored version with this one, instead of with a version that the
+    /// store has lost.
     pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) -> CheckResult {
         let record = read(store)?;
         self.stored = record.as_ref().map(ClusterRecord::version);

@@ -2,8 +2,8 @@
 //!
 //! When a node has been down for the setting `replace-after`, the active driver *replaces* it,
 //! which moves its replicas to other nodes. Once no lease names the node, the driver *forgets* it.
-//! The driver stores the *downtime* that it has counted in the cluster record, so that the next
-//! driver can continue from there.
+//! The driver counts for how long each node has been down. It stores this *downtime* in the cluster
+//! record, so that the next driver can continue the count.
 //!
 //! Drivers count only while they are active, and can't tell a node that is down from one that is
 //! cut off. So the check can't know the exact count, and keeps two bounds for each node: the time
@@ -65,10 +65,11 @@ struct Downtime {
     /// Since when the active driver must know that the node, or the service that runs on it, is
     /// down. `None` if both are up, or if a fault can keep the driver from noticing.
     known_down_since: Option<ClusterTime>,
-    /// Whether the node has announced a planned stop or its service has failed, and the driver
-    /// need not know yet that the node is back. The driver is allowed to replace such a node
-    /// without waiting for `replace-after`, if a partition would otherwise have no running
-    /// replica.
+    /// Whether the active driver can believe that the node is stopping. This becomes true when the
+    /// node announces a planned stop or its service fails, and stays true until the driver must
+    /// know that the node is up again. The driver is allowed to move the replicas of a stopping
+    /// node away without waiting for `replace-after`, if a partition would otherwise have no
+    /// running replica.
     is_stopping: bool,
     /// Whether `is_stopping` has ever been true. If so, it becomes true again after a restore,
     /// because the backup can be from the time of that stop.
@@ -245,11 +246,11 @@ impl DowntimeCheck {
         catalog: &Catalog,
         downtime: &Downtime,
     ) -> bool {
-        // When the driver moves the replicas of a stopping node, it could choose new nodes that are
-        // all down. To prevent that, it is allowed to replace those nodes early too. This can only
-        // be necessary if more nodes are down than a partition has replicas, so the nodes that are
-        // possibly down are counted here.
-        // See the test `last_replica_is_handed_on_at_a_stop_also_past_dead_nodes`.
+        // A node that is down but not stopping can lose its replicas early too. Otherwise the
+        // driver could move a stopping node's partition to nodes that are all down. That is only
+        // possible if more nodes are down than a partition has replicas, so `down` counts the nodes
+        // that are possibly down. See the test
+        // `last_replica_is_handed_on_at_a_stop_also_past_dead_nodes`.
         let members = catalog
             .nodes()
             .iter()

@@ -15,10 +15,12 @@ use crate::check::budgets::Budgets;
 pub(crate) enum FaultEvent {
     /// A node crashes, or its pause starts.
     NodeCrashedOrPaused,
-    /// A node continues after a pause. This event also occurs when the faults of a node change that
-    /// was running but impaired, for example by a lossy link to the store in the model `ignite-3`.
+    /// A node continues after a pause. This event also occurs if a node was running but impaired,
+    /// and that impairment ends or changes. An example of an impairment is a lossy link to the
+    /// store in the model `ignite-3`.
     NodeResumed,
-    /// A node starts or stops as planned, or the service that runs on it fails or recovers.
+    /// A node starts, or stops as planned. Or the node's service, which is the program that uses
+    /// its leases, begins or ceases to fail its health checks.
     ///
     /// In the model `ignite-3`, this event also occurs when a node's link to the store gets a
     /// fault. The event itself permits no interruptions, but `FaultModel::allow_lasting_faults`
@@ -28,8 +30,9 @@ pub(crate) enum FaultEvent {
     /// [`OtherNodeChange`](Self::OtherNodeChange), because a driver can't become active until it
     /// reaches a node.
     FirstNodeStarted,
-    /// A node's wall clock becomes wrong, or is corrected. The event itself only lets new leases be
-    /// late, but `FaultModel` also allows the node to stop serving for [`Budgets::clock_step`].
+    /// A node's wall clock becomes wrong, or is corrected. The budget of this event only allows
+    /// unserved partitions to wait longer for a lease. In addition, `FaultModel` allows the node to
+    /// stop serving for [`Budgets::clock_step`].
     NodeClockChanged,
     /// A fault of the link between a node and the active driver starts or ends, or a node continues
     /// after a pause in which one of its links had a fault.
@@ -53,7 +56,8 @@ pub(crate) enum FaultEvent {
     /// have taken over and granted leases in that time, so the driver is allowed to wait before it
     /// grants new ones.
     DriverClockJumped,
-    /// A standby runs, but could not store batches, or reads corrupted data.
+    /// A standby runs, but it reads corrupted data, or has a fault that would keep it from storing
+    /// batches if it took over.
     StandbyImpaired,
     /// The store is down or too slow for renewals, or no driver works.
     StoreOrDriversDown,

@@ -53,8 +53,9 @@ pub(crate) struct Faults {
 pub(crate) struct DriverFaults {
     /// The health of the driver's process or of its link to the store, whichever is worse.
     pub health: Health,
-    /// Whether the driver's watch of the store is cut or delayed. The driver then misses new
-    /// tables, and the reports of other drivers.
+    /// Whether the watch through which the driver receives the store's changes is cut or delayed.
+    /// The driver then does not learn in time of new tables, or of what other drivers have stored,
+    /// such as their heartbeats.
     pub is_watch_late: bool,
 }
 

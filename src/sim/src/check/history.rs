@@ -251,9 +251,10 @@ impl HistoryCheck {
                 .iter()
                 .find(|batch| batch.revision == key.mod_revision)
         });
-        // The driver never packs the newest size record, because its next write succeeds only if
-        // that key is unchanged. So the checker demands that the oldest size record is packed only
-        // if a much later batch has been stored.
+        // The driver's next batch is stored only if the key of the newest size record is unchanged.
+        // So the driver puts off any packing that would delete this key, even for older size
+        // records. The checker therefore demands packing only if a much later batch has been
+        // stored, whose size record is too new to be packed.
         let recent = start - scenario.store.retain / 2..start;
         let has_later_batch = unmerged
             .iter()

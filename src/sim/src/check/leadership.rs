@@ -66,8 +66,8 @@ pub(crate) struct LeadershipCheck {
     /// batches before its timestamp are stored.
     heartbeat: Option<HybridTimestamp>,
     /// For each driver, the latest timestamp of a batch that it has stored since its last
-    /// takeover. A batch with no later timestamp is a delayed copy of an old request, which a
-    /// restored store has accepted again.
+    /// takeover. If the driver's next stored batch has this timestamp or an earlier one, that
+    /// batch is a delayed copy of an old request, which a restored store has accepted again.
     latest_batch_times: BTreeMap<usize, HybridTimestamp>,
     /// The highest revision of any takeover, heartbeat or batch so far, including lost ones.
     highest_revision: Revision,
@@ -127,7 +127,9 @@ impl LeadershipCheck {
         }
     }
 
-    /// Records that the store has lost writes: either all revisions after `kept`, or some keys.
+    /// Records that the store has lost writes. After a crash or a restore, `kept` is the last
+    /// revision that has survived. If keys were deleted or damaged instead, no revision is lost,
+    /// and `kept` is the store's current revision.
     pub(crate) fn on_writes_lost(&mut self, kept: Revision) {
         self.takeovers.retain(|(revision, _)| *revision <= kept);
         self.written_at = None;

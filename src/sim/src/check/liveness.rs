@@ -122,8 +122,9 @@ impl LivenessCheck {
         }
     }
 
-    /// Restarts the budget if a partition has lost its server unexpectedly. A node or a renewal has
-    /// then failed, and progress is only demanded while the leases are renewed in time.
+    /// Restarts the budget if this outage is not planned, but began with the failure of the holder
+    /// or with a lapse. The checker demands progress only while the holders work and their leases
+    /// are renewed in time.
     fn on_outage(&mut self, outage: GroupOutage) {
         if outage.is_interruption() {
             self.restart_budget_at(outage.since);

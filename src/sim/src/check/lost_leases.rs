@@ -5,11 +5,12 @@
 //! after an *acknowledgement gap*: a time in which the store acknowledged none of its writes.
 //! During such a gap, another driver may have been active, and a restore may have erased all traces
 //! of that. After a *long* gap, the other driver may have published leases of its own. After a
-//! *short* gap, it can only have renewed existing ones, so only their successors must wait.
+//! *short* gap, it can only have renewed existing leases, so the wait applies only to new leases
+//! that would replace those.
 //!
-//! A wait that is too short gives a partition two servers only in rare races. So this check judges
-//! each wait, even if nothing was lost. It does not ask the driver, but goes by when the store has
-//! really executed the driver's writes, and by the leases that the nodes really take.
+//! If a wait is too short, two nodes can serve one partition, but only in rare races. So this check
+//! judges each wait, even if nothing was lost. It does not ask the driver, but goes by when the
+//! store has really executed the driver's writes, and by the leases that the nodes really take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -106,8 +107,8 @@ struct ShortGap {
     lost_from: ClusterTime,
     /// The latest cluster time that a lost batch of another driver can have.
     lost_until: ClusterTime,
-    /// The leases as the driver that had the acknowledgement gap knew them during that gap. `None`
-    /// until that driver stores its next batch, because the checker takes them from that request.
+    /// The leases that the driver knew during its acknowledgement gap. The checker copies them
+    /// from the driver's next request that stores a batch, so this is `None` until then.
     leases: Option<LeaseBatch>,
     /// The nodes that have applied a batch with a time after `lost_until`. Such a node is not
     /// serving under a renewal that the store has lost, because the later batch has overwritten
@@ -142,10 +143,11 @@ impl ShortGap {
 }
 
 impl DriverWrites {
-    /// Measures the time between the driver's previous stored write and the one that is being
-    /// stored. If it is long enough for another driver to have taken over, that driver can have
-    /// stored leases which a restore has erased since. This function then records which leases this
-    /// driver must not publish yet. `longest` has the longest timings that any driver can be using.
+    /// Measures the time between the previous stored write of the driver `index` and the write that
+    /// is being stored. After a long enough time, a standby can have taken over and stored leases
+    /// which a restore has erased since. In that case, this function records which leases the
+    /// driver `index` must not publish yet. `longest` has the longest timings that any driver can
+    /// be using.
     fn record_gap_since_last_write(&mut self, cluster: &Cluster, index: usize, longest: &Timings) {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
@@ -245,11 +247,13 @@ impl LostLeaseCheck {
         else {
             return Ok(());
         };
-        // Converts the amount by which the driver has lowered the stored `earlier_lease` into the
-        // time that it has waited. The driver waits 5/4 of the earlier generation's lease interval,
-        // where the extra quarter stands for that generation's unknown maximum skew.
+        // The cluster record's `earlier_lease` starts as the longest lease interval of the previous
+        // generation, and the driver lowers it while it waits. This converts the decrease into the
+        // time waited. The whole wait lasts 5/4 of that lease interval, where the extra quarter
+        // stands for the previous generation's unknown maximum skew.
         let stored_progress = cluster.longest_lease().saturating_sub(earlier_lease) * 5 / 4;
-        // Once `earlier_lease` is down to one lease interval, the driver does not have to lower it
+        // `earlier_lease` tells the next driver how long the previous generation's leases can still
+        // last. Once it is down to one lease interval, the driver does not have to lower it
         // further, because each driver waits that long after a takeover anyway.
         if earlier_lease <= fault_model.timings.lease_interval
             || cluster.now()
@@ -352,11 +356,13 @@ impl LostLeaseCheck {
         }
     }
 
-    /// To find out whether another driver can have taken over, a driver keeps the times at which
-    /// its last successful write was sent and answered. Checks that these are not later than the
-    /// store has really stored and acknowledged a write of that driver. Otherwise the driver would
-    /// underestimate an acknowledgement gap. Call it after the driver has handled a reply of the
-    /// store.
+    /// Checks that a driver does not underestimate an acknowledgement gap. To measure such gaps,
+    /// the driver keeps two times: when it sent its last successful write, and when it got the
+    /// answer. The first must not be after the moment at which the store really last stored a write
+    /// of this driver. The second must not be after both that moment and the arrival of the last
+    /// real acknowledgement.
+    ///
+    /// Call this function after the driver has handled a reply of the store.
     pub(crate) fn check_confirmation(
         &self,
         cluster: &Cluster,

@@ -332,8 +332,9 @@ impl OutageLogCheck {
             || self.truncations.iter().any(is_around_outage)
     }
 
-    /// Extends `unreliable_reports` while a fault can keep the nodes' reports from the driver. Call
-    /// it at each periodic `Event::SafeTime`, and whenever a fault may have started.
+    /// If a fault can currently prevent the nodes' reports from reaching the driver, adds the
+    /// present time and the time for the recovery to the periods in `unreliable_reports`. Call it
+    /// at each periodic `Event::SafeTime`, and whenever a fault may have started.
     pub(crate) fn follow_faults(&mut self, now: ClusterTime, fault_model: &FaultModel) {
         if !fault_model.are_reports_disturbed() {
             return;

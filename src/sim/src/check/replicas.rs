@@ -233,9 +233,9 @@ impl ReplicaCheck {
                 .is_some_and(|at| at > self.connected_since + budgets.slow_recovery);
             let what = match cluster.catalog().nodes().binary_search(&node.name).is_ok() {
                 // The checker demands replicas for a running node only if the nodes' reports have
-                // been reaching the driver for a while. For example, a node that has missed the
-                // start of a new generation can take long to reconnect, because it still uses the
-                // time-out of the old generation.
+                // been reaching the driver for a while. For example, a node that was cut off when a
+                // new generation began can take long to reconnect, because it notices its broken
+                // connection only after the old generation's time-out for connections.
                 false if works(node) && fault_model.were_reports_reliable(now) => {
                     "runs, and has no replicas"
                 }

@@ -91,8 +91,9 @@ fn check_damage(report: &SizeReport, damage: &SizeRecordDamage) -> CheckResult {
             "`sizes` reports damaged size records".to_owned(),
         );
     }
-    // A fault has damaged the size records of these batches, so the report must say that its sums
-    // lack them. The scenario `damaged-size-record` reaches this.
+    // `damage.certain` has the times of the batches whose size records a fault has damaged. These
+    // batches are missing from the report's sums, so the report must include their times in its
+    // damaged range. The scenario `damaged-size-record` reaches this.
     for time in &damage.certain {
         if !report
             .damaged
@@ -259,9 +260,10 @@ fn form_of(batch: &LoggedBatch) -> &'static str {
     }
 }
 
-/// The total size that `sizes` must show for these batches in the format `form`. For batches that
-/// were stored in another way, it is estimated: they are assumed to shrink by the same factor,
-/// compared with `naive`, as those that were stored in this format.
+/// The total size that `sizes` must show for these batches in the format `form`. The size of a
+/// batch that was stored as a delta or in another format is an estimate: its size in the format
+/// `naive`, scaled by the ratio of `form` to `naive` among the batches that were really stored in
+/// `form`.
 fn size_in_form(batches: &[&LoggedBatch], form: &str) -> Value {
     let stored = select(batches, |batch| form_of(batch) == form);
     let bytes = u128::from(sum(&stored, |batch| {

@@ -226,8 +226,8 @@ impl StoreModel {
             }
             // A fault has deleted or damaged keys, so the stored leases are read again before this
             // write is judged. They can have changed since the last read: a driver can have deleted
-            // the unreadable rest of them, or a crash can have undone a deletion. See the scenario
-            // `damaged-snapshot-restored`.
+            // the remaining keys of an incomplete batch, or a crash of the store can have undone a
+            // deletion. See the scenario `damaged-snapshot-restored`.
             if self.may_lack_keys {
                 self.reload(store)?;
             }
@@ -320,8 +320,9 @@ impl StoreModel {
             );
         }
         // After a fault has deleted or damaged keys, a new snapshot makes the leases readable
-        // again, but a new delta does not. Storing a delta is still legal if an older delta is
-        // missing. It is a violation only if the delta directly before the new one is missing.
+        // again, but a new delta does not. The conditions of a driver's write verify that the last
+        // stored delta exists, but don't look at older deltas. So storing a delta is a violation
+        // only if that last delta is missing.
         self.may_lack_keys = self.may_lack_keys && write.record_kind == RecordKind::Delta;
         if self.may_lack_keys && deltas > 0 && store.get(&delta_key(deltas), None)?.is_none() {
             return check_failed(

@@ -69,9 +69,9 @@ pub(crate) fn groups_to_check(
     groups
 }
 
-/// Checks that a driver does not raise the common expiration after that expiration has passed on
-/// its clock, which would renew expired leases. `prolongable_until` is the time from which that is
-/// forbidden.
+/// Checks that a driver does not renew expired leases by raising the common expiration too late. It
+/// is too late once the driver's clock has reached `prolongable_until`. That time is the old common
+/// expiration, plus the maximum skew if the model allows renewals within the skew.
 ///
 /// This needs a check of its own. In a large cluster, the other checks usually look only at the
 /// partitions that a write lists as changed, and a renewal lists none.
@@ -117,8 +117,8 @@ pub(crate) struct Transition<'a> {
     pub old: &'a Option<Lease>,
     pub new: &'a Option<Lease>,
     pub history: Option<&'a GroupHistory>,
-    /// The driver's request that has stored the new batch. `None` if no driver has stored the
-    /// batch, but the fault `concurrent-write`.
+    /// The driver's request that has stored the new batch. `None` if the batch was stored by the
+    /// fault `concurrent-write` instead of a driver.
     pub write: Option<&'a DriverWrite>,
     pub message_log: &'a MessageLog,
     /// The maximum skew at the start of the run. A scenario can change the maximum skew later, but

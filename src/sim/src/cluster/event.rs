@@ -81,7 +81,7 @@ pub enum Event {
     },
     /// The store restarts after a crash.
     StoreUp,
-    /// Inputs arrive at a node's replica, such as an offer or the order to give up a lease.
+    /// Inputs, such as an offer or the order to give up a lease, arrive at a node.
     Node {
         index: usize,
         id: NodeId,

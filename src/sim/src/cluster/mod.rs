@@ -24,8 +24,9 @@
 //! * `clients`: requests to the leaseholders;
 //! * [`serving`] and [`outages`]: what the nodes really serve, and the outages that follow from it.
 //!
-//! The components share a `Context`, own the rest of the state, and don't use [`Cluster`]. The
-//! methods of [`Cluster`] are in this file and in seven more:
+//! The components share a `Context`, which has the time, the random generator and the event queue.
+//! Each component owns its other state, and none of them uses [`Cluster`]. The methods of
+//! [`Cluster`] are in this file and in seven more:
 //!
 //! * `routing` passes the outputs of one process on to the others;
 //! * `packets` moves bytes between the connections and the processes at their ends;
@@ -113,7 +114,9 @@ const NEW_CLUSTER_SALT: u64 = 1_774_000_000_000_000;
 /// can do other work in between.
 const MAX_EVENTS_PER_STEP: usize = 64;
 
-/// The drivers, nodes and network of a [`Simulation`](crate::Simulation).
+/// A simulated cluster, with its drivers, its nodes, the process of the store, and the network
+/// between them. A [`Simulation`](crate::Simulation) or the daemon of `leasehold run` lets it
+/// handle one event after another.
 pub struct Cluster {
     ctx: Context,
     /// Draws the delays and losses of the nodes' periodic reports. With a separate generator, the
@@ -215,9 +218,10 @@ impl Cluster {
         is_resumed: bool,
     ) -> Self {
         let started_at = progress.time;
-        // A new cluster gets a fixed salt, so the same seed gives the same run at any start time. A
-        // cluster that continues an earlier run gets a salt from its start time, or it would draw
-        // the same node ids and command ids as that run.
+        // The *salt* is a number that is mixed into the scenario's seed. A new cluster gets a fixed
+        // salt, so the same seed gives the same run at any start time. A cluster that continues an
+        // earlier run uses its start time as the salt. With the fixed salt, it would draw the same
+        // node ids and command ids as the earlier run.
         let salt = if is_resumed {
             started_at.micros()
         } else {
@@ -293,8 +297,9 @@ impl Cluster {
         cluster
     }
 
-    /// Starts all processes, and schedules the first periodic events and the operations. A node
-    /// that is listed in `ids` starts with that id, and any other node gets a random one.
+    /// Starts the drivers and the nodes, and schedules the first periodic events and the
+    /// operations. Nodes that were removed, or that an earlier run has left crashed, stay down. A
+    /// node that is listed in `ids` starts with that id, and any other node gets a random one.
     fn start(&mut self, ids: &BTreeMap<&NodeName, NodeId>) {
         for index in self.member_indexes() {
             let node = &mut self.nodes[index];
@@ -514,9 +519,9 @@ impl Cluster {
         self.store.complete(&mut self.ctx, duration, call, reply)
     }
 
-    /// Passes in that a writer which is not a driver has stored `revision`, and keeps the simulated
-    /// store busy for the `duration` of that write. Returns the earliest time at which the store
-    /// can send the revision to its watchers.
+    /// Tells the cluster that a writer which is not a driver has stored `revision`. The simulated
+    /// store is then busy for the `duration` of that write. Returns the earliest time at which the
+    /// store can send the revision to its watchers.
     pub(crate) fn complete_concurrent_write(
         &mut self,
         duration: Duration,
@@ -899,8 +904,8 @@ impl Cluster {
     }
 
     /// Whether the cluster was created again with a new generation, but [`Self::catalog`] still
-    /// describes the old one. That lasts until the catalog is copied from a driver of the new
-    /// generation.
+    /// describes the previous generation. That lasts until the simulator copies the catalog of a
+    /// driver that belongs to the new generation.
     pub(crate) fn is_catalog_outdated(&self) -> bool {
         self.catalog.record().identity.generation < self.first_catalog.record().identity.generation
     }
@@ -930,8 +935,8 @@ impl Cluster {
         self.drivers.iter().map(SimulatedDriver::role)
     }
 
-    /// Whether a `pause-driver` or `freeze-driver` fault, or a pause of the node that it runs on,
-    /// keeps this driver from running.
+    /// Whether the driver with this index is paused. The cause can be a `pause-driver` or
+    /// `freeze-driver` fault, or a pause of the node on which the driver runs.
     pub fn is_driver_paused(&self, index: usize) -> bool {
         let driver = self.drivers.get(index);
         driver.is_some_and(|driver| driver.mailbox.is_paused())

@@ -31,8 +31,9 @@ const MAX_RETRANSMITS: u32 = 10;
 /// one `drop` fault. It also limits the random delay of a duplicated message.
 const MAX_RETRANSMIT_DELAY: Duration = RETRANSMIT_DELAY.saturating_mul(MAX_RETRANSMITS);
 
-/// If many messages are sent on one link at the same instant, a network delay is drawn for each of
-/// the first this many. The later messages share their delays, in groups of [`MESSAGES_PER_DELAY`].
+/// The number of messages that get a network delay of their own when many are sent on one link at
+/// the same instant. The further messages share their delays, in runs of [`MESSAGES_PER_DELAY`]
+/// messages.
 const MAX_INDIVIDUAL_DELAYS: usize = 64;
 
 /// If more than [`MAX_INDIVIDUAL_DELAYS`] messages are sent on a link at the same instant, the
@@ -47,8 +48,9 @@ pub(crate) struct Network {
     /// list, `until` is the latest time at which such a message can arrive. Until then, the
     /// checker has to treat the link as faulty.
     ended_faults: Vec<LinkFault>,
-    /// For each pair of a sender and a receiver, the messages that were sent at the most recent
-    /// instant at which any were sent.
+    /// For each pair of a sender and a receiver, the latest *burst*, which is a series of messages
+    /// that were sent at the same instant. The messages of a large burst share their network
+    /// delays.
     bursts: BTreeMap<(Process, Process), Burst>,
     /// For each process, the ordered stream in which it receives events from the store, such as
     /// stored revisions.

@@ -106,13 +106,14 @@ impl MeasuredOutage {
         }
     }
 
-    /// For how long the outage that the driver has recorded in `estimate` overlaps this measured
-    /// one, plus [`MAX_ESTIMATE_ERROR`]. Returns `None` if the driver's record is about another
-    /// outage.
+    /// Returns the length of the time in which this measured outage overlaps the outage that the
+    /// driver has recorded in `estimate`, plus [`MAX_ESTIMATE_ERROR`].
     ///
-    /// Besides overlapping in time, the driver's record must list a partition that determines the
-    /// length of this outage. That is the first of the partitions that are still unserved or, after
-    /// the outage, the partition that was served again last.
+    /// Returns `None` if the driver's record is about another outage. That is assumed if the two
+    /// outages are more than [`MAX_ESTIMATE_ERROR`] apart, or if the driver's record does not list
+    /// the partition that stands for this outage. During the outage, that is the unserved partition
+    /// with the lowest group id. After the outage, it is the partition that was the last to be
+    /// served again.
     fn overlap(&self, estimate: &Estimate, now: ClusterTime) -> Option<Duration> {
         let slowest = self.unserved_groups.iter().next().or(self.last_served)?;
         if !estimate.record.groups.contains(&slowest) {

@@ -218,9 +218,10 @@ impl Cluster {
             self.end_node_process(index);
         } else if has_failed {
             // The node can't continue under its id, for example because cluster time went back. It
-            // starts again at once with a new id. This counts as a restart of its process only if
-            // `Node::end` has asked for the process to end. See the scenario
-            // `single-driver-sets-clock-back`.
+            // starts again at once with a new id. If the failure is one after which the whole
+            // process must exit (`Node::end` returns `Some`), this counts as a restart of the
+            // process. Otherwise `given_up_id` records that the same process goes on. See the
+            // scenario `single-driver-sets-clock-back`.
             self.end_node_process(index);
             self.nodes[index].has_failed = true;
             self.nodes[index].given_up_id = given_up_id;

@@ -46,11 +46,12 @@ impl Cluster {
                 }
                 DriverOutput::NodeUp(_) | DriverOutput::NodeDown(_) => {}
                 DriverOutput::Catalog => {
-                    // This driver has new tables, members or settings. Drivers can disagree about
-                    // these, so the simulator copies them from only one driver. That is the one
-                    // which last became active or stored a batch, as long as it considers itself
-                    // active. Otherwise it is any other active driver, or else the first one that
-                    // is up.
+                    // This driver has a new catalog (tables, nodes and settings). Drivers can
+                    // disagree about the catalog, so the simulator updates its own copy from only
+                    // one driver. It prefers `writing_driver`, the driver that last became active
+                    // or stored a batch. If `writing_driver` is not active any more, the simulator
+                    // follows the first active driver. If no driver is active, it follows the first
+                    // running driver.
                     let is_followed = if self.drivers[self.writing_driver].is_active() {
                         index == self.writing_driver
                     } else {
@@ -143,9 +144,9 @@ impl Cluster {
                         .on_active(epoch, index, self.drivers[index].incarnation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     self.progress_changes += 1;
-                    // A `leasehold run` that continues an earlier one starts without network
-                    // delays, so that a driver takes over before any lease expires. That has
-                    // happened, so the delays of the scenario apply again.
+                    // When `leasehold run` continues an earlier run, it starts without network
+                    // delays, so that a driver can take over before any lease expires. A driver is
+                    // active at this point, so restore the network delays of the scenario.
                     self.ctx.scenario.network = self.ctx.first_scenario.network;
                     for driver in self
                         .drivers

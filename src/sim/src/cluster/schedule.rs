@@ -1,6 +1,6 @@
 //! Decides when the operations of a scenario run. An operation can run at a fixed time, repeat, or
 //! wait for a *trigger*, which is an event of the protocol such as a takeover or a grant.
-//! `operations.rs` carries it out.
+//! When an operation is due, `operations.rs` executes it.
 //!
 //! `leasehold run` can be stopped and continued later, so everything that is still to do is kept in
 //! a [`Progress`], which the caller stores. Times in the progress are *positions*: a position is
@@ -65,9 +65,10 @@ impl Cluster {
     /// scenario) has not occurred.
     pub(crate) fn has_untriggered_operation(&self) -> bool {
         self.progress.waiting.iter().any(|next| {
-            // An operation that repeats is in `waiting` between its runs too. `next.position` is
-            // the earliest time in the scenario for its next run. That time is `at` before the
-            // first run, and at least `at + every` after it.
+            // A repeating operation returns to `waiting` after each run, so being in that list does
+            // not prove that it has never run. `next.position`, the earliest time for its next run,
+            // tells the two cases apart. It starts at about `operation.at`, and each run moves it
+            // forward by at least `every`.
             let operation = &self.ctx.scenario.operations[next.operation];
             operation
                 .every

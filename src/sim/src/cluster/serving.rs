@@ -62,8 +62,8 @@ pub struct ServingState {
     /// allowed to take a second. The key is the time after which they count as an outage if they
     /// are still unserved.
     outage_due_after: BTreeMap<ClusterTime, Vec<GroupId>>,
-    /// No lease can expire on any node before this true time. Until then, an update can skip the
-    /// nodes that have received no new leases.
+    /// No lease can expire on any node before the simulator's exact clock reaches this time. Until
+    /// then, an update can skip the nodes that have received no new leases.
     unexpired_until: ClusterTime,
     /// The maximum skew of the scenario. A node's clock can jump forward by this much when the
     /// node receives a message with a later timestamp.
@@ -73,8 +73,9 @@ pub struct ServingState {
 /// Describes since when a partition is unserved, and which node served it before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unserved {
-    /// The true time at which the last node stopped serving the partition. If no node has served
-    /// it yet, the time at which it was created or the simulation started.
+    /// When the last node stopped serving the partition, by the simulator's exact clock. If no
+    /// node has served the partition yet, this is when the partition was created or the simulation
+    /// started.
     pub since: ClusterTime,
     /// Whether a node has served the partition before. The wait for the very first lease is not an
     /// outage.
@@ -85,9 +86,9 @@ pub struct Unserved {
 }
 
 impl Unserved {
-    /// The time after which the unserved partition counts as an outage. A planned move of its lease
-    /// is allowed to take a second. Any other interruption is an outage if it lasts for any time at
-    /// all. Only a renewal that arrives at the very instant of the expiration causes none.
+    /// The interruption counts as an outage if the partition is still unserved after this time. A
+    /// planned move of the lease may take one second. Any other interruption is an outage as soon
+    /// as it has lasted longer than zero.
     fn outage_after(&self) -> ClusterTime {
         if self.last_server.is_some_and(|server| server.is_planned) {
             self.since + MAX_PLANNED_MOVE

@@ -1,9 +1,9 @@
 //! Predicts the size of an encoded batch on a later day, for the storage forecast.
 //!
-//! A batch grows for two reasons. The cluster can get more tables. And the compact formats store
-//! the *age* of each lease, the time from its start to its expiration, as a varint that needs more
-//! bytes the longer the lease is renewed. `BatchSizes` measures a batch as it is and with added
-//! tables, and extrapolates from these two sizes.
+//! A batch grows for two reasons. The cluster can get more tables. And the format `compact` and its
+//! variants store the *age* of each lease, the time from its start to its expiration, as a varint
+//! that needs more bytes the longer the lease is renewed. `BatchSizes` measures a batch as it is
+//! and with added tables, and extrapolates from these two sizes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,23 +28,23 @@ const ADDED_LEASES: usize = 100_000;
 /// tables are created per day, their creation times are spread randomly over this many days.
 const DEFAULT_GROWTH_DAYS: f64 = 365.0;
 
-/// The compact formats store the age of each lease (its expiration minus its start, in
-/// milliseconds) as a varint. The forecast assumes that this varint never takes more than this many
-/// bytes.
+/// The format `compact` and its variants store the age of each lease (its expiration minus its
+/// start, in milliseconds) as a varint. The forecast assumes that this varint never takes more than
+/// this many bytes.
 const MAX_AGE_BYTES: u32 = 7;
 
 /// The figures from which the size of a snapshot in one format is computed, for any later time and
 /// number of tables. Sizes are in bytes, and include the header of the stored value.
 ///
-/// The compact formats store the age of each lease (its expiration minus its start). The ages take
-/// more bytes as time passes, so they are counted separately.
+/// The format `compact` and its variants store the age of each lease (its expiration minus its
+/// start). The ages take more bytes as time passes, so they are counted separately.
 #[derive(Clone, Debug)]
 pub(super) struct BatchSizes {
     /// The size of the present batch, without the bytes that store the ages of its leases. This
     /// part does not grow as time passes.
     fixed_bytes: f64,
-    /// The present age of each lease, in ascending order. Empty unless the format is a compact
-    /// one, because the other formats don't store ages.
+    /// The present age of each lease, in ascending order. Empty for `naive` and `columnar`, which
+    /// don't store ages.
     ages: Vec<Duration>,
     /// The bytes that each new table adds to a snapshot, without the bytes for the ages of its
     /// leases.

@@ -1,8 +1,8 @@
 //! Forecasts how many bytes a cluster stores in each format, and when it exceeds a limit of its
 //! store or of the driver. The point at which a limit is exceeded is called a [`Crossing`].
 //!
-//! The compact formats store the age of each lease, which takes more bytes as it grows. So a
-//! cluster can exceed a limit without getting any new table.
+//! The format `compact` and its variants store the age of each lease, which takes more bytes as it
+//! grows. So a cluster can exceed a limit without getting any new table.
 
 use leasehold_format::codec::Format;
 use leasehold_metadata::catalog::Catalog;

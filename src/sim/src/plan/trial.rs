@@ -302,9 +302,9 @@ impl Trial {
                 max_offset: Duration::ZERO,
                 bound: Some(self.scenario.timings.lease_interval),
             },
-            // The storage format does not affect any simulated time, so choose the one that is
-            // quickest to simulate. That is the default of a real cluster, which mostly encodes
-            // small deltas.
+            // The storage format does not affect any simulated time, so choose the settings that
+            // are quickest to simulate. The defaults of a real cluster are the quickest, because
+            // with them the driver mostly encodes small deltas.
             store: StoreSettings::of_real_cluster(),
             ..self.scenario.clone()
         };
@@ -386,9 +386,9 @@ pub(super) struct EndedOutages {
 }
 
 impl EndedOutages {
-    /// Makes each outage that ended after `time` longer by `delay`. An experiment saves work by
-    /// replacing dead nodes `delay` earlier than the real cluster would, and then corrects the
-    /// outages with this function.
+    /// Makes each outage that ended after `time` longer by `delay`. To save work, the simulation of
+    /// a failure replaces dead nodes `delay` earlier than the real cluster would. This function
+    /// adds the skipped wait to the outages afterwards.
     pub(super) fn extend_after(&mut self, time: Duration, delay: Duration) {
         let groups: Vec<_> = self.groups.keys().copied().collect();
         for group in groups {

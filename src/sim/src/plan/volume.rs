@@ -26,8 +26,8 @@ use crate::plan::batch_sizes::{BatchSizes, renewal_delta_bytes};
 use crate::plan::rules::ForecastRules;
 use crate::plan::writes::{DAY_SECONDS, WriteRates};
 
-/// The rate of writing changes as batches grow. To get the total for a period, the period is
-/// divided into this many steps, and the rate is computed for each.
+/// A cluster writes more bytes per second as its batches grow. To get the total for a period, the
+/// period is divided into this many steps, and the bytes are computed separately for each step.
 const STEPS: u32 = 200;
 
 /// Old size records are combined into one stored value (a *pack*) for each 10 minutes, and each
@@ -40,8 +40,9 @@ const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET.as_millis() as f64;
 const PACKED_SIZE_RECORD_BYTES: f64 = 5.0;
 
 /// The typical fixed bytes of a *pack*, the stored value that combines the old size records of 10
-/// minutes. They cover its key, its header and the content of three size records. A pack omits the
-/// content of a size record that equals the previous one.
+/// minutes: its key, its header and three complete size records. The estimate assumes that all
+/// other size records repeat the preceding one, so that the pack stores only their time and
+/// revision.
 const PACK_BYTES: f64 = 110.0;
 
 /// The typical bytes of a *bucket* with its key. A bucket is the stored value that keeps only the
@@ -319,8 +320,9 @@ impl<'a> Volume<'a> {
     }
 
     /// The bytes that the size records of one day take once they are old, and have been combined
-    /// into one stored value (a *pack*) for each 10 minutes. A pack has the time and the revision
-    /// of every size record, but its content only if that differs from the previous one.
+    /// into one stored value (a *pack*) for each 10 minutes. A pack stores the time and the
+    /// revision of every size record. It stores the rest of a size record only if that rest differs
+    /// from the preceding size record's.
     fn pack_bytes_per_day(&self) -> f64 {
         PACKS_PER_DAY * PACK_BYTES
             + self.rates.batches * PACKED_SIZE_RECORD_BYTES

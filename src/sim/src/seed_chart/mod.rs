@@ -5,8 +5,9 @@
 //! lease, and is drawn in a horizontal *lane* of the chart. The lines come from the transcript, the
 //! readable log of the run's events.
 //!
-//! The size of a chart is bounded, however long the run is. It keeps the latest bars, and the lines
-//! that follow faults and outages most closely.
+//! The size of a chart is bounded, however long the run is. If a chart gets too large, it drops its
+//! oldest bars. Of the lines, it keeps those at the end of the run, and those that were logged soon
+//! after a fault or an outage.
 
 mod bars;
 mod events;

@@ -67,9 +67,9 @@ pub(super) struct ChartRecorder<'a> {
     /// The outages of single partitions that the current event has ended. `after_checks` turns
     /// them into bars.
     just_ended: Vec<GroupOutage>,
-    /// The bars of outages that have ended, but are not handed to `bars` yet. Other partitions
-    /// became unserved at about the same time and still are, and will be counted in the same bar
-    /// when their outage ends.
+    /// The bars of outages that have ended, but are not handed to `bars` yet. Outages that begin
+    /// at about the same time share one bar, so a bar waits here until all outages that began at
+    /// about its start have ended too.
     ended: Vec<OutageBar>,
     /// The bars of the outages that were still going on when the recorder last looked. It looks at
     /// each `Event::SafeTime`, when an outage ends, and at a violation.

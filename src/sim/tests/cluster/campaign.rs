@@ -237,8 +237,8 @@ fn read_sources(folder: &Path, text: &mut String) {
 
 /// Each scenario in `tests/data/found` once exposed a bug, but can silently stop doing so when a
 /// change to the code shifts the random delays. So if the bug was in the protocol, a test or an
-/// injected bug must cover it too. The first line of the file names it, as in `# Fault of the
-/// protocol: NAME`, and this test checks that the name exists.
+/// injected bug must cover it too. The first line of the scenario file names that test or injected
+/// bug, as in `# Fault of the protocol: NAME`. This test checks that the name exists.
 #[test]
 fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -185,9 +185,9 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
     }
 }
 
-/// If the driver considers the node down just before its pause ends, it can record two outages: one
-/// for the pause, and one for the move of the node's leases. So the test compares the sum of the
-/// recorded outages with the real one.
+/// node1 is paused. If the driver considers node1 down just before node1 resumes, the driver can
+/// record two outages: one for the pause, and one for the move of node1's leases. So the test
+/// compares the sum of the recorded outages with the real outage.
 #[test]
 fn pause_below_a_second_is_listed_with_short_leases() {
     for pause_ms in [300, 400, 600, 900] {

@@ -38,8 +38,8 @@ pub(crate) struct EventLog {
     pub events: Vec<(f64, ClusterEvent)>,
     pub updates: Vec<(f64, LeaseUpdate)>,
     pub load_reports: Vec<(f64, LoadReport)>,
-    /// For each crash of the store: the last revision that has survived it, and the last revision
-    /// that was written before it. They differ if the crash has lost writes.
+    /// For each crash of the store: the last revision that survived the crash, and the last
+    /// revision that was written before the crash. The two differ if the crash has lost writes.
     pub store_crashes: Vec<(Revision, Revision)>,
     pub decode_errors: usize,
     /// The largest difference between the clocks of two nodes at any time of the run.

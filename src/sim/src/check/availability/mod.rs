@@ -67,9 +67,9 @@ pub(crate) struct AvailabilityCheck {
     ended: Vec<GroupOutage>,
     has_timed_requests: bool,
     /// The highest rate at which the fault `drift-clock` has made a wall clock run fast, in parts
-    /// per million. To a node, such a clock looks as if its machine were often frozen for a
-    /// moment. It adds that time to its estimate of the driver's clock, and so stops serving a
-    /// little before its lease expires.
+    /// per million. A node with such a clock must assume that its machine is often frozen for a
+    /// moment. The node adds the length of these supposed freezes to its estimate of the driver's
+    /// clock, and so stops serving a little before its lease expires.
     drift_ppm: u64,
 }
 
@@ -164,8 +164,8 @@ impl AvailabilityCheck {
             since
         };
         // This early return only saves time. `budget` would accept the outage too, but it has to
-        // look up the partition's replicas, which is slow. Their faults can only extend the
-        // deadline, and most outages are in time without that.
+        // look up the partition's replicas, which is slow. Faults of the replicas can only extend
+        // the deadline, and most outages end before even the unextended deadline.
         if self.is_explained(model, outage)
             && now <= self.deadline(model, outage, first, has_partial_faults, &[])
         {

@@ -1,9 +1,11 @@
 //! Follows the wait with which a new generation of the cluster begins.
 //!
-//! After `recreate-cluster`, nodes may still hold leases of the earlier generation, and those can
-//! be longer than the new leases. The driver grants nothing until they have expired. It stores its
-//! progress in the cluster record, so that the next driver only waits for the rest.
-//! [`GenerationWait`] does the same calculation for `FaultModel`, which accepts unserved partitions
+//! After the operation `recreate-cluster`, nodes may still hold leases of the earlier generation,
+//! and those can be longer than the new leases. The driver grants nothing until the earlier leases
+//! have expired. It regularly stores the remaining time of this wait in the cluster record, so that
+//! a driver that takes over need not start the wait again.
+//!
+//! [`GenerationWait`] counts down the same wait for `FaultModel`, which accepts unserved partitions
 //! until the wait is over.
 
 use std::time::Duration;

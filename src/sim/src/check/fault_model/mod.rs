@@ -73,7 +73,8 @@ pub(crate) struct FaultModel {
     is_active_working: bool,
     /// Whether the current event may have started or ended a fault.
     may_faults_have_changed: bool,
-    /// `None` until an operation changes the timings.
+    /// The timings that the operation `scale-timings` has set, as a percentage of the initial
+    /// ones. `None` until that operation is first executed.
     scale: Option<Scale>,
     delays: RecentDelays,
     /// The store's count of the writes whose request or reply the fault `drop-ack` has dropped, as
@@ -86,7 +87,9 @@ pub(crate) struct FaultModel {
     /// Until when a fault may have kept the reports of a running node from reaching the active
     /// driver, or may have made the times in them wrong.
     report_disturbance: Disturbance,
-    /// `None` until the operation `recreate-cluster` begins a new generation.
+    /// Counts down the time for which the drivers of a new generation wait for the leases of the
+    /// earlier generation to expire. `None` until the operation `recreate-cluster` begins a new
+    /// generation.
     generation_wait: Option<GenerationWait>,
 }
 
@@ -341,9 +344,10 @@ impl FaultModel {
         // moment makes `record_disturbances` treat the takeover like a fault of the driver.
         self.is_active_working = false;
         self.record_disturbances(now);
-        // A driver normally becomes active only after this write. But after a restore, the store
-        // can accept the writes of a replaced driver that still considers itself active, and no
-        // `DriverEvent::Active` follows.
+        // Normally the new driver becomes active only after the store has accepted its first write,
+        // and `DriverEvent::Active` then sets `is_active_working`. But after a restore, the store
+        // can accept the writes of a replaced driver that still considers itself active. No such
+        // event follows in that case, so the flag is set here.
         self.is_active_working = cluster.drivers()[driver].is_active();
         // A takeover normally gets no budget of its own. It does get one if the new driver has a
         // fault, or if the takeover may be due to connections that are still broken although their
@@ -423,9 +427,9 @@ impl FaultModel {
             Action::Resign if scenario.rules().writes_only_at_ticks => {
                 self.allow_repeated_write(now);
             }
-            // To a node, a jump of its wall clock looks as if its machine had been frozen, so it is
-            // allowed to stop serving until it has the driver's time again. Meanwhile, the
-            // timestamps in its reports can be wrong. See the test
+            // When its wall clock jumps, a node must assume that its machine was frozen. The node
+            // is therefore allowed to stop serving until it has the driver's time again. Meanwhile,
+            // the timestamps in its reports can be wrong. See the test
             // `clock_steps_within_the_skew_cost_no_lease`.
             Action::StepClock => {
                 self.report_disturbance
@@ -588,9 +592,9 @@ impl FaultModel {
                 continue;
             }
             let event = node_event(old, new, self.active, must_reconnect, was_any_up);
-            // To a node, a jump of its wall clock looks as if its machine had been frozen, so it is
-            // allowed to stop serving until it has the driver's time again. See the test
-            // `step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval`.
+            // When its wall clock jumps, a node must assume that its machine was frozen. The node
+            // is therefore allowed to stop serving until it has the driver's time again. See the
+            // test `step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval`.
             if event == FaultEvent::NodeClockChanged {
                 self.report_disturbance
                     .extend(now + self.budgets.clock_step);
@@ -691,9 +695,11 @@ impl FaultModel {
             }
         }
         // If only some of the active driver's renewals arrive in time, any partition can be served
-        // and interrupted again and again, so new interruptions stay permitted. In the model
-        // `ignite-3`, that is also possible with a `Blocked` driver. It gets no replies in time,
-        // but the store can still execute its renewals, and the nodes read them from there.
+        // and interrupted again and again, so new interruptions stay permitted.
+        //
+        // In the model `ignite-3`, such interruptions are also possible while the driver is
+        // `Blocked`, for example because it gets no replies from the store in time. The store can
+        // still execute that driver's renewals, and the nodes read them directly from the store.
         let do_nodes_watch = cluster.first_scenario().world_rules().nodes_watch_store;
         let health = self.faults.driver(self.active).health;
         let is_driver_unreliable = health == Unreliable || (health == Blocked && do_nodes_watch);

@@ -39,8 +39,8 @@ impl Scale {
         self.percent < self.highest
     }
 
-    /// The longest timings that the cluster may still be using, as a percentage. `None` if they are
-    /// no longer than at the start.
+    /// The longest timings that the cluster may still be using, as a percentage of the timings at
+    /// the start of the run. `None` if that is 100% or less.
     pub(super) fn longer_percent(self) -> Option<u32> {
         (self.highest > 100).then_some(self.highest)
     }

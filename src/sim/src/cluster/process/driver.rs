@@ -263,10 +263,12 @@ impl SimulatedDriver {
             outputs: std::mem::take(&mut self.spare_outputs),
             crash: None,
         };
-        // A standby that has found its clock to be wrong, for example after a freeze, reads the
-        // machine's wall clock again at each tick. That clock may be right, or an operator may have
-        // corrected it. Without this, the standby would keep the wrong time until it is restarted.
-        // See the scenario `frozen-standby-takes-over`.
+        // A driver normally reads the machine's wall clock only at its start, and then counts on
+        // with its monotonic clock. A standby that has found this counted time to be wrong, for
+        // example after a freeze, reads the wall clock again at each tick. The wall clock may have
+        // been right all along, or an operator may have corrected it. Without the new reading, the
+        // standby would keep the wrong time until it is restarted. See the scenario
+        // `frozen-standby-takes-over`.
         if matches!(input, DriverInput::Placement(Input::Tick))
             && self
                 .running

@@ -320,9 +320,9 @@ impl NodeProcess {
     }
 
     /// Whether the driver is supposed to renew this node's lease of a partition, so that an
-    /// expiration would be a lapse. It is false if the node is stopping, the program that it serves
-    /// for has failed its health checks, the node's replica has moved away, or the partition was
-    /// dropped.
+    /// expiration would be a lapse. The result is false if the node is stopping, if the program for
+    /// which the node holds leases has failed its health checks, if the node's replica has moved
+    /// away, or if the partition was dropped.
     pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
         self.leaving_since.is_none()
             && self.service_fault.is_none()
@@ -339,9 +339,10 @@ impl NodeProcess {
             RunningNode::Connected(node) => node.exact_time(self.monotonic.read(now))?,
             RunningNode::Watching(_) => self.clock.read(now).to_cluster_time(),
         };
-        // A node compares expirations with its hybrid clock, which never goes back. That clock can
-        // therefore be ahead of `exact`, but it has only whole milliseconds. The later of the two
-        // is both correct and precise.
+        // A node compares expirations with `replica.time`. That is its own reading of cluster time
+        // in whole milliseconds, unless the node has already seen or issued a later timestamp.
+        // `exact` is the same reading with microseconds, but ignores such timestamps. Taking the
+        // later of the two respects the timestamps and keeps the precision.
         let hybrid = exact.max(replica.time(physical).time());
         Some(NodeLeases {
             clock: hybrid + self.early_stop,
@@ -476,9 +477,9 @@ impl NodeProcess {
             && !network.is_cut(Process::Node(self.index), Process::Store)
     }
 
-    /// Builds the periodic report about its state that a node of the model `ignite-3` sends to the
-    /// drivers. Returns `None` if the node is down or paused. It also does for the model
-    /// `leasehold`, whose nodes send their reports themselves.
+    /// Builds the periodic report in which a node of the model `ignite-3` tells the drivers its
+    /// state. Returns `None` if the node is down or paused. The result is always `None` in the
+    /// model `leasehold`, whose nodes send their reports themselves.
     pub(crate) fn report(&mut self, now: ClusterTime) -> Option<NodeReport> {
         if self.is_paused() {
             return None;
@@ -558,8 +559,8 @@ impl NodeProcess {
     }
 
     /// Ends a *window*, one of the periods over which load is measured, and returns the node's key
-    /// statistics for it. Returns `None` if the node is down or paused. It also does for the model
-    /// `leasehold`, whose nodes end their windows themselves.
+    /// statistics for that window. Returns `None` if the node is down or paused. The result is
+    /// always `None` in the model `leasehold`, whose nodes end their windows themselves.
     pub(crate) fn close_window(&mut self, window: u64) -> Option<KeySnapshot> {
         let is_paused = self.is_paused();
         self.watcher()

@@ -191,10 +191,11 @@ impl StoreProcess {
     /// and passes the reply to [`complete`](Self::complete).
     pub(crate) fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
         if self.is_down {
-            // The store is down, so the request is lost. If it was a batch, tell the driver as soon
-            // as the store is back. Otherwise the driver would wait for its whole time-out, and
-            // leases could expire. The real client for etcd is just as quick: it notices a lost
-            // write when a later write gets a reply. See the test
+            // The store is down, so the request is lost. If the request was the write of a batch,
+            // report the loss to the driver as soon as the store is back. Without that report, the
+            // driver would wait for its whole time-out, and leases could expire. The real client
+            // for etcd is just as quick: it notices a lost write when a later write gets a reply.
+            // See the test
             // `store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease`.
             if matches!(call.request, StoreRequest::Write(_)) {
                 let lost = Event::Replied {
@@ -297,9 +298,9 @@ impl StoreProcess {
         done
     }
 
-    /// Keeps the store busy with a request that takes `duration`, and returns when the request is
-    /// finished. It never finishes before an earlier one. If the request has written `revision`,
-    /// that revision becomes durable at the same time.
+    /// Keeps the store busy with a request that takes `duration`. Returns the time at which the
+    /// request will finish, which is never before all earlier requests have finished. If the
+    /// request has written `revision`, that revision becomes durable at the returned time.
     pub(crate) fn occupy(
         &mut self,
         ctx: &mut Context,

@@ -117,9 +117,8 @@ fn equally_slow_drivers_do_not_replace_each_other() {
     for delay in ["1s", "1900ms", "2100ms", "4s"] {
         let slow_store = format!("at = '10s'\ndo = 'slow-store'\ndelay = '{delay}'\nfor = '40s'");
         for fault in [slow_replies("drivers", delay), slow_store] {
-            // One takeover is allowed. When the delay suddenly begins or ends, the standby can see
-            // a long pause between two heartbeats of the active driver, and conclude that it has
-            // failed.
+            // One takeover is allowed. A sudden change of the delay can make the standby see a long
+            // pause between two heartbeats, and conclude that the active driver has failed.
             let run = run_with_operations(&[&fault]);
             assert!(takeovers(&run) <= 1, "{fault}: {}", takeovers(&run));
         }

@@ -90,8 +90,9 @@ fn batch_for_a_confirmation_renews_the_leases() {
 }
 
 /// If the key that stores the epoch is deleted, the store accepts no renewal until a driver has
-/// begun a new epoch. That must happen before the leases expire. The time is shortest if the key is
-/// deleted just before a renewal is due, so the test tries moments throughout one renewal interval.
+/// begun a new epoch. The new epoch must begin before the leases expire. The driver has the least
+/// time for this if the key is deleted just before a renewal is due, so the test tries moments
+/// throughout one renewal interval.
 #[test]
 fn deleted_epoch_interrupts_no_partition() {
     for at in (30_100..32_600).step_by(250) {

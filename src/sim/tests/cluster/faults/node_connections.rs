@@ -101,9 +101,10 @@ fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
 }
 
 /// Each driver avoids giving leases to nodes that it has seen fail, and the two drivers can have
-/// seen different failures. Here only driver1, while it is the standby, loses its connection to
-/// node2 again and again. After it has taken over, it therefore prefers node1, even though node1
-/// then restarts three times. The checker must accept that choice.
+/// seen different failures. Here driver1, while it is the standby, loses its connection to node2
+/// again and again, which the active driver does not see. Later driver1 takes over, and node1
+/// restarts three times. driver1 has then seen both nodes fail, so it may give new leases to node1,
+/// although node2 has never restarted. The checker must accept that choice.
 #[test]
 fn node_that_only_one_driver_has_lost_is_not_taken_for_reliable() {
     let run = run_scenario(

@@ -45,9 +45,10 @@ fn slow_store_reduces_the_renewal_margin_and_costs_no_lease() {
 fn leases_expire_only_if_the_store_stalls_for_longer_than_a_lease() {
     run_with_operation("do = 'stall-store'\nfor = '1500ms'").assert_no_elections_after(30.0);
     let long = run_with_operation("do = 'stall-store'\nfor = '8s'");
-    // Allow 6 s without a lease for the stall itself, and 6 s more for a wait after it. The driver
-    // can't tell such a long stall from the restore of a backup, which could have erased leases. So
-    // it lets no new lease be served until any erased lease would have expired.
+    // The leases outlast at least the first 2 s of the stall, so allow 6 s without a lease for the
+    // rest of it. Allow 6 s more for a wait after the stall: the driver can't tell such a long
+    // stall from the restore of a backup, which could have erased leases, so it lets no new lease
+    // be served until any erased lease would have expired.
     assert_all_leases_replaced(&long, 6.0 + 6.0);
 }
 

@@ -78,8 +78,6 @@ fn state(store: &MemoryStore) -> StoredState {
 fn remove_lease(store: &MemoryStore, epoch: u64) {
     let known = state(store);
     let mut batch = known.delta_log.batch().clone();
-    // The batch lists its holders in the order in which they first occur in its leases. Remove the
-    // last lease, because that can't change this order.
     batch.apply(&[(batch.rows().iter().last().unwrap().group(), None)].into());
     batch.set_common_expiration(batch.common_expiration().plus_millis(1));
     let reply = write_batch(
