@@ -248,10 +248,11 @@ impl BatchWriter {
     }
 
     pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog, now: LocalTime) {
-        // The writer has used a smaller form since a batch was too large. After `FALLBACK_DURATION`
-        // it tries a snapshot in the configured format again, which may fit by then. It does so
-        // right after a stored batch, when the leases have just been renewed and can outlast some
-        // failed attempts. See the test `batches_that_fit_only_as_columnar_are_stored_so`.
+        // After the store has refused a batch as too large, the writer falls back to the format
+        // `columnar`, to deltas or to fewer changes. After `FALLBACK_DURATION` it tries a snapshot
+        // in the configured format again, which may fit by then. It does so right after a stored
+        // batch, when the leases have just been renewed and can outlast some failed attempts. See
+        // the test `batches_that_fit_only_as_columnar_are_stored_so`.
         if self
             .fallback
             .take_if(|fallback| now >= fallback.until)

@@ -276,9 +276,9 @@ impl LostLeases {
     /// Creates the state of a driver that has just become active. The driver has no term until
     /// `Ledger::open` begins the first one.
     ///
-    /// `confirmation` has the times of the driver's last acknowledged write. If this driver was
-    /// active before, `held_until` is the time at which all leases that it knew then have expired
-    /// on every clock.
+    /// `confirmation` says when the last acknowledged write was sent and answered. If this driver
+    /// was active before, `held_until` is the time at which all leases that it knew then have
+    /// expired on every clock.
     pub(crate) fn new(
         confirmation: EpochConfirmation,
         held_until: Option<HybridTimestamp>,

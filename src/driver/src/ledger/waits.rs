@@ -167,9 +167,10 @@ impl TimingsInForce {
         Some(next)
     }
 
-    /// Whether the active driver must write a batch even if no lease changes. That is so while new
-    /// timings are requested, or while the store has other values than
-    /// [`to_store`](Self::to_store), because these are only stored together with a batch.
+    /// Whether the active driver must write a batch even if no lease changes. The key
+    /// `lease/waits`, which has the timings that every driver must wait for, is only written
+    /// together with a batch. So a write is due while new timings are requested, or while that key
+    /// is out of date.
     pub(crate) fn is_write_due(&self) -> bool {
         self.next.is_some() || self.stored.is_some_and(|stored| stored != self.to_store())
     }

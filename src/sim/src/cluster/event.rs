@@ -55,7 +55,8 @@ pub enum Event {
         incarnation: u64,
         input: messages::Input,
     },
-    /// A driver's tick is due, at which it looks for leases to grant or renew.
+    /// A driver's tick is due. It is ignored if the tick was moved to a later time after this event
+    /// was queued.
     Tick { index: usize, incarnation: u64 },
     /// A driver computes, for some more groups, which nodes have their replicas. It splits this
     /// work into slices, so that it can handle other inputs in between.

@@ -71,7 +71,6 @@ pub(crate) struct FaultModel {
     pub allowances: Allowances,
     /// Whether the driver with the index `active` is running, and considers itself active.
     is_active_working: bool,
-    /// Whether the current event may have started or ended a fault.
     may_faults_have_changed: bool,
     /// The timings that the operation `scale-timings` has set, as a percentage of the initial
     /// ones. `None` until that operation is first executed.
