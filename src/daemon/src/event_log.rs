@@ -106,7 +106,7 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         ),
         DriverEvent::Damaged(damage) => warn!(
             driver,
-            "a stored value is damaged, and counts as lost: {damage}"
+            "a value that was read from the store is missing or damaged: {damage}"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
         DriverEvent::UnstoredLeases(report) => warn!(

@@ -328,6 +328,7 @@ impl Election {
         // them intact and has kept them. Then nothing is lost, and no outage may be blamed on the
         // store. See the test `loss_is_reported_only_if_the_next_read_has_no_leases`.
         if let Some(loss) = self.suspected_loss.take()
+            && stored.loss.is_none()
             && stored.revision == 0
         {
             step.emit(DriverEvent::StateLost(loss));
@@ -348,6 +349,7 @@ impl Election {
                 // expired. See the test
                 // `damage_ends_no_driver_and_only_that_of_the_leases_costs_any`.
                 if let Some(missing) = stored.loss {
+                    step.emit(DriverEvent::Damaged(missing.clone()));
                     self.suspected_loss = Some(missing);
                     return step.send(StoreRequest::DeleteRemains(own.epoch));
                 }
@@ -434,6 +436,7 @@ impl Election {
             self.last_known_expiration = self.last_known_expiration.max(last);
         }
         step.store.clear();
+        self.suspected_loss = None;
 
         // In the role `Reading`, the driver still has the epoch, and will be active again after one
         // read. It remembers the ongoing outages in that case, because the writes of their outage

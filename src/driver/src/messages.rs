@@ -189,8 +189,11 @@ pub enum DriverEvent {
     /// driver whose clock went back has shortened these leases. The text names the node, and says
     /// how long its leases still last.
     UnstoredLeases(String),
-    /// One of the keys with the epoch, the heartbeat or the stored timings is damaged. The active
-    /// driver writes it again. Contains a description of the damage.
+    /// A read has found a missing or damaged value. Contains a description of the damage.
+    ///
+    /// If it is the epoch, the heartbeat or the stored timings, the active driver writes it again.
+    /// If it is a part of the leases, [`StateLost`](Self::StateLost) follows when the loss is
+    /// certain.
     Damaged(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.
     RecordRestored,

@@ -33,6 +33,8 @@ fn loss_is_reported_only_if_the_next_read_has_no_leases() {
         }
         standby.advance(2 * TAKEOVER);
         assert!(standby.driver.role().is_active());
+        let is_damage = |event: &DriverEvent| matches!(event, DriverEvent::Damaged(_));
+        assert!(standby.events.iter().any(is_damage));
         let is_loss = |event: &DriverEvent| matches!(event, DriverEvent::StateLost(_));
         assert_eq!(standby.events.iter().any(is_loss), is_really_lost);
     }

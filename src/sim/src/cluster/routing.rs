@@ -126,12 +126,11 @@ impl Cluster {
             // dropped.
             Output::Prepare(..) => {}
             Output::Event(event) => {
+                // A replaced driver can get a very late reply to a read or a batch from before the
+                // last takeover. If the cluster followed that driver, it would miss the commands
+                // that the active one executes. See the scenario `late-reply-to-replaced-driver`.
                 let is_writing_driver = match event {
-                    DriverEvent::Active { .. } => true,
-                    // A replaced driver can get a very late reply to a batch from before the last
-                    // takeover. If the cluster followed that driver, it would miss the commands
-                    // that the active one executes. See the scenario
-                    // `late-reply-to-replaced-driver`.
+                    DriverEvent::Active { epoch } => epoch >= self.store.epoch(),
                     DriverEvent::BatchStored { revision, .. } => revision > self.store.epoch(),
                     _ => false,
                 };
