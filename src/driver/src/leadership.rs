@@ -235,9 +235,10 @@ impl Leadership {
         })
     }
 
-    /// Runs `call` on the ledger, which keeps the stored leases. If the call begins a new term, the
-    /// outage detector is told. It must know, because a lease that has lapsed across a change of
-    /// the term is stale, and its partition stays unserved even after a renewal.
+    /// Runs `call` on the ledger, which keeps the stored leases. If the call begins a new term,
+    /// this also notifies the outage detector. The detector needs that, because a lease that has
+    /// lapsed across a change of the term is stale, and its partition stays unserved even after
+    /// a renewal.
     fn with_ledger<T>(
         &mut self,
         step: &mut Step<'_>,
@@ -681,7 +682,7 @@ impl Leadership {
     /// Handles a holder's request not to prolong its lease. The next batch denies that lease.
     pub(crate) fn on_stop(&mut self, stop: StopProlongation, roster: &Roster, step: &mut Step<'_>) {
         // A holder that names itself as the successor has a stale lease, and wants a new one. The
-        // outage detector is told that the group is not served, although its stored lease looks
+        // group is reported to the outage detector as unserved, although its stored lease looks
         // valid. A late request that refers to an earlier lease of the group does not count. See
         // the test `stale_leases_are_replaced_and_recorded_as_an_outage`.
         let stored_start = self.leases.batch().get(stop.group).map(|row| row.start());

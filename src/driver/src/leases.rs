@@ -174,7 +174,7 @@ impl LeaseTable {
         let room = max_ending.saturating_sub(self.ending.len());
         // If no replica can serve at the moment, for example because the node that has just joined
         // is silent, the lease waits for a later wave. Otherwise it would be taken from a working
-        // holder, and nobody would serve the group. See the test
+        // holder, and no node would serve the group. See the test
         // `no_further_wave_goes_to_a_silent_node`.
         let may_end = |group: &GroupId| {
             !self.waits_for_successors

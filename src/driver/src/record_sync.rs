@@ -393,8 +393,8 @@ impl RecordSync {
                 }
                 // The command is invalid now, but was valid when the driver sent it to the store
                 // earlier. That write can still arrive late and succeed, because the cluster record
-                // has not reached its version number yet. So the operator is told that the outcome
-                // is unknown.
+                // has not reached its version number yet. So the answer to the operator is that the
+                // outcome is unknown.
                 Err(error)
                     if command.sent_version > Some(self.catalog.record().version().number) =>
                 {

@@ -149,7 +149,7 @@ impl<'a> RenewalPlanner<'a> {
         for group in self.leases.dirty.iter() {
             // The holder is stopping, but the driver can't publish a successor yet, because it is
             // still waiting for any leases that the store may have lost to expire. This happens in
-            // an upgrade that restarts the driver first. The lease is renewed, or nobody would
+            // an upgrade that restarts the driver first. The lease is renewed, or no node would
             // serve the group. See the scenario `upgrade-costs-nothing`.
             if let Some(row) = self.lease_to_keep_during_wait(group) {
                 prolongable.push(row);

@@ -84,8 +84,8 @@ impl WaitMonitor {
     ) {
         // `unknown_until` is `None` if the driver knows every node that could hold a lease which
         // the store has lost. The wait then ends as soon as all these nodes report that they have
-        // applied a new batch, which is usually quick. So the operator is only told of such a wait
-        // when it has lasted for the takeover time. The test
+        // applied a new batch, which is usually quick. So such a wait is only reported when it has
+        // lasted for the takeover time. The test
         // `driver_adopts_the_batch_of_another_writer` reaches this.
         let is_worth_reporting = lost
             .wait

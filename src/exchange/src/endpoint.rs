@@ -224,8 +224,8 @@ impl Endpoint {
     /// closes its connection. Returns that connection, or `None` if the node has none that was
     /// opened by the time `connected_by`.
     ///
-    /// `member` is the id that the node had when it was removed. Any other process is told that it
-    /// is not a member.
+    /// `member` is the id that the node had when it was removed. Any other process gets the answer
+    /// that it is not a member.
     pub fn dismiss_removed(
         &mut self,
         name: &NodeName,

@@ -47,7 +47,7 @@ pub(crate) struct ClusterClock {
     /// too little about the driver's clock.
     pub(crate) max_round_trip: Duration,
     /// What is known about the driver's clock minus the node's monotonic clock. `None` until the
-    /// driver has first told its time.
+    /// driver has first sent its time.
     offset: Option<OffsetBounds>,
     /// For how long the node's monotonic clock could have stood still, in a freeze of the machine,
     /// since the node sent the last request for the time that the driver has answered. It is the

@@ -78,8 +78,8 @@ impl HeldLeases {
         is_leaving: bool,
     ) -> Self {
         let mut replica = Replica::new(incarnation, view.welcome.max_skew);
-        // The node was told to leave before its first batch arrived, when this `Replica` did not
-        // exist yet. The `Replica` must be told too, or the node would never count as having left.
+        // The node began to leave before its first batch arrived, when this `Replica` did not
+        // exist yet. The `Replica` must leave too, or the node would never count as having left.
         if is_leaving {
             replica.leave(start_time, Duration::ZERO);
         }

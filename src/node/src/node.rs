@@ -50,14 +50,14 @@ use crate::service::{Readiness, Service, ServiceConfig};
 /// failed. The delay shrinks in proportion if the leases are shorter than [`SHORT_LEASE`].
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// A handshake's time-out is computed from the heartbeat interval that a driver has last told the
-/// node. The setting could have changed since then, so the node does not trust an extreme value,
-/// and uses at least this interval.
+/// A handshake's time-out is computed from the heartbeat interval that a driver has last sent to
+/// the node. The setting could have changed since then, so the node does not trust an extreme
+/// value, and uses at least this interval.
 const MIN_HANDSHAKE_HEARTBEAT: Duration = Duration::from_millis(50);
 /// The upper limit of the heartbeat interval from which the time-out of a handshake is computed.
 const MAX_HANDSHAKE_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// The heartbeat interval that a node assumes until a driver has told it the real one. It
+/// The heartbeat interval that a node assumes until a driver has sent the real one. It
 /// determines the time-out of the first handshake.
 const FIRST_HEARTBEAT: Duration = Duration::from_millis(250);
 
@@ -136,8 +136,8 @@ pub enum NodeOutput {
     /// The node has accepted an offer, or has declined it. A node that declines names a better
     /// holder: the node that is the raft leader of the group's replicas.
     Answered(LeaseGrantedResponse),
-    /// The node has told the driver that it is ready to succeed the holders of these leases in a
-    /// handover.
+    /// The node has reported to the driver that it is ready to succeed the holders of these leases
+    /// in a handover.
     Ready(Ready),
     /// The node has promised never to serve again under a lease that expires at or before this
     /// time.
@@ -209,7 +209,7 @@ struct OpenLink {
     pending: Option<PendingLeases>,
 }
 
-/// A batch that the node has received, but can't apply until the driver that sent it has also told
+/// A batch that the node has received, but can't apply until the driver that sent it has also sent
 /// its time. Without that time, the node can't tell when the leases expire.
 #[derive(Debug)]
 struct PendingLeases {
@@ -322,9 +322,9 @@ impl Node {
     fn admit(&mut self, now: LocalTime, driver: usize, offered: ClusterIdentity) -> bool {
         let own = self.cluster.unwrap_or(offered);
         if let Err(reason) = own.check_driver(offered) {
-            // The node has just started with drivers of two clusters, and was not told which one is
-            // right. It ends, rather than join the one that happened to answer first. See the test
-            // `node_that_starts_with_drivers_of_two_clusters_ends`.
+            // The node has just started with drivers of two clusters, and its configuration does
+            // not say which one is right. It ends, rather than join the one that happened to answer
+            // first. See the test `node_that_starts_with_drivers_of_two_clusters_ends`.
             if own.id != offered.id
                 && self.config.cluster.is_none()
                 && now < self.started_at + FIRST_CONTACT_TIME
@@ -409,9 +409,9 @@ impl Node {
             service_address: self.config.service.address.clone(),
             availability_zone: self.config.availability_zone.clone(),
         };
-        // The connection can break during the handshake without the node being told. To notice that
-        // as quickly as on an established connection, the handshake gets the same time-out, which
-        // depends on the heartbeat interval. See the test
+        // The connection can break during the handshake without any error at the node. To notice
+        // that as quickly as on an established connection, the handshake gets the same
+        // time-out, which depends on the heartbeat interval. See the test
         // `handshake_times_out_as_soon_as_an_established_connection`.
         let heartbeat = self
             .heartbeat

@@ -62,7 +62,7 @@ pub(crate) struct Service {
     /// The handovers to this node for which the service is not ready yet, each as the start of the
     /// present holder's lease.
     handovers: GroupMap<HybridTimestamp>,
-    /// Until when the service has been told that it may serve each group. The node counts one
+    /// Until when the node has allowed the service to serve each group. The node counts one
     /// request of the group as running until then (a *timed request*).
     request_ends: GroupMap<LocalTime>,
     /// The entries of `request_ends`, ordered by time, so that the next one to end is the first.
@@ -145,7 +145,7 @@ impl Service {
         inputs
     }
 
-    /// Records that the service has been told that it may serve the group until `end`. The node
+    /// Records that the node has allowed the service to serve the group until `end`. The node
     /// counts this as one running request per group (a *timed request*). Returns true if the group
     /// already had one, which then lasts until the later of the two ends.
     pub(crate) fn extend_request(&mut self, group: GroupId, end: LocalTime) -> bool {

@@ -1,7 +1,7 @@
 //! The interface through which the checker, the metrics and the transcript follow a simulation.
 //! [`Simulation`](crate::Simulation) calls each [`Observer`] before and after every event, and at
 //! every access to the store. An observer must not influence the run, so that a seed gives the same
-//! events whoever is observing.
+//! events with any observers.
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;

@@ -297,7 +297,7 @@ impl Simulation {
     }
 
     /// Returns the next revision of the store that changes a key under `lease/`, or `None` if there
-    /// is none yet. The observers are told of every revision, including the skipped ones that only
+    /// is none yet. The observers get every revision, including the skipped ones that only
     /// change other keys.
     fn next_lease_event(
         &mut self,

@@ -96,8 +96,8 @@ impl WeightDistribution {
         &self.points
     }
 
-    /// The smallest fraction of the table's weight that can be told from the error of the sketch
-    /// and of sampling.
+    /// The smallest fraction of the table's weight that can be distinguished from the error of the
+    /// sketch and of sampling.
     pub fn resolution(&self) -> f64 {
         self.resolution
     }

@@ -86,9 +86,9 @@ pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
 /// Whether this process may read `path`, which it has found in the content of another file, such as
 /// the token file that `instance.json` names. `source` is the metadata of that other file.
 ///
-/// Whoever wrote the path could point it at a secret of another user, as with a link. So unless
-/// `source` belongs to root or to the user of this process, the permissions of `path` and its
-/// parents must show that the owner of `source` could read it too.
+/// The user who wrote the path could point it at a secret of another user, as with a link. So
+/// unless `source` belongs to root or to the user of this process, the permissions of `path` and
+/// its parents must show that the owner of `source` could read it too.
 #[cfg(unix)]
 pub fn may_read_for(source: &Metadata, path: &Path) -> bool {
     const READ: u32 = 0o4;

@@ -51,7 +51,7 @@ const MAX_LEASES: usize = 10_000;
 pub struct NodeService {
     /// The running node, which handlers lock for each call.
     pub node: NodeHandle,
-    /// The same node as an [`EmbeddedNode`], through which `/v1/route` asks a driver for the
+    /// The [`EmbeddedNode`] behind `node`, through which `/v1/route` asks a driver for the
     /// holder of a partition. `None` if the node has no drivers.
     pub embedded: Option<EmbeddedNode>,
     /// Authentication and permissions.

@@ -206,8 +206,8 @@ impl Draft<'_> {
             return false;
         };
         // The old lease has not expired on every clock, so this handover is safe only because its
-        // holder has sent Done. Store the Done with the batch. Otherwise whoever examines the
-        // stored batches later would conclude that the two leases could have been served at the
+        // holder has sent Done. Store the Done with the batch. Otherwise a later check of the
+        // stored batches would conclude that the two leases could have been served at the
         // same time.
         if self.next_start(row).is_none() {
             let done = self.done_until.get_key_value(&self.batch.holder_id(row));

@@ -12,7 +12,7 @@ use crate::codec::header::{RECORD_MAGIC, checksum, verify_header};
 use crate::codec::{columnar, decode_as};
 
 /// The first four bytes of a stored record. No format of a batch starts with them, so a record can
-/// be told from a bare batch.
+/// be distinguished from a bare batch.
 pub const MAGIC: [u8; 4] = RECORD_MAGIC;
 
 /// Version of the header.

@@ -204,8 +204,8 @@ impl Connections {
 
     /// Closes the end of a connection at the process `at`. The process at the other end notices
     /// this after it has received the packets that are under way. If a fault blocks the link, or
-    /// earlier packets still wait to be sent again, that process is never told, and has to rely on
-    /// its own time-out.
+    /// earlier packets still wait to be sent again, that process never gets the close, and has to
+    /// rely on its own time-out.
     pub(crate) fn close(
         &mut self,
         ctx: &mut Context,

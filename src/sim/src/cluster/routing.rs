@@ -375,8 +375,8 @@ impl Cluster {
 
     /// Does the periodic work of [`Event::SafeTime`], and schedules the next such event. It checks
     /// which nodes are reachable, and completes the moves of replicas between nodes. If the store
-    /// is idle, each node that watches the store is also told that it has received all batches up
-    /// to now.
+    /// is idle, each node that watches the store also gets a message that it has received all
+    /// batches up to now.
     pub(super) fn on_safe_time(&mut self) {
         let interval = self.ctx.scenario.timings.safe_time;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);

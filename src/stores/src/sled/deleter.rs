@@ -27,7 +27,7 @@ impl Deleter {
 
     /// Lets the thread delete all history that is compacted by now.
     pub(crate) fn wake(&self) {
-        // If the channel is full, an earlier call has already told the thread to wake.
+        // If the channel is full, it already has a wake-up from an earlier call.
         let _ = self.wake.try_send(());
     }
 

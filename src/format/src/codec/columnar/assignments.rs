@@ -30,7 +30,7 @@ const ASSIGNMENT_COST: u64 = 8 << 8;
 /// assignment, in units of 1/256 bit. The index of the assignment is not included.
 const FURTHER_BIN_COST: u64 = 4 << 8;
 /// The estimated loss for each bin that would be needed beyond [`MAX_BINS`], in units of 1/256 bit.
-/// Its keys have to share another bin, and need raw bits to be told apart.
+/// Its keys have to share another bin, and need raw bits that distinguish them.
 const EXCESS_BIN_COST: u64 = 32 << 8;
 
 /// Where the holder and the candidate of a lease are stored. A batch contains the number of its

@@ -211,9 +211,9 @@ impl NodeProcess {
     }
 
     /// Returns the real [`Node`] and the reading of its monotonic clock, so that the caller can
-    /// give it an input. Before that, the node is told the time on its wall clock, and whether the
-    /// program for which it holds leases is healthy. Returns `None` for a node that is down or
-    /// belongs to the model `ignite-3`.
+    /// give it an input. Before that, this passes the node the time on its wall clock, and whether
+    /// the program for which it holds leases is healthy. Returns `None` for a node that is down
+    /// or belongs to the model `ignite-3`.
     pub(crate) fn connected(&mut self, now: ClusterTime) -> Option<(&mut Node, LocalTime)> {
         self.service_fault
             .take_if(|fault| now > fault.end + fault.lease_interval);
@@ -512,8 +512,8 @@ impl NodeProcess {
         Some((&mut self.watcher()?.replica, physical))
     }
 
-    /// Applies a batch that the node has received from its watch of the store. Observers are told
-    /// only if the batch is newer than the one that the node had.
+    /// Applies a batch that the node has received from its watch of the store. Observers get an
+    /// event only if the batch is newer than the one that the node had.
     pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) {
         let Some(watcher) = self.watcher() else {
             return;

@@ -108,7 +108,7 @@ fn lost_acknowledgements_cost_no_lease() {
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'";
 
-/// Measures how late a node hears of the leases of new tables. Returns the seconds from the
+/// Measures how late a node receives the leases of new tables. Returns the seconds from the
 /// creation of the tables until the last time that the node with this index learned of a lease that
 /// began or ended. (Ignite calls the part of a node that watches the leases its *tracker*.)
 fn max_tracker_delay(run: &RecordedRun, node: usize) -> f64 {
