@@ -89,7 +89,6 @@ pub struct Origin {
     /// The model of the processor.
     pub processor: String,
     /// The number of its cores that a program may use.
-    #[serde(default)]
     pub cores: usize,
 }
 

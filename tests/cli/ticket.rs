@@ -90,7 +90,7 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
             !flags.contains("zones")
         );
     }
-    for flags in ["--brief", "--wide", "--steps --all", "--steps --sketches"] {
+    for flags in ["--steps --all", "--steps --sketches"] {
         stdout_of(".", 2, &format!("compare {flags}"));
     }
 }

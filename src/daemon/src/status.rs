@@ -59,7 +59,6 @@ pub struct Status {
     pub served: u64,
     /// Partitions that may or may not be served. They have a valid lease, but its holder does not
     /// report to this driver.
-    #[serde(default)]
     pub unknown: u64,
     /// The current or the latest time during which partitions were not served. A simulation gives
     /// its oldest open outage, or the one that has ended last. A driver goes by the reports of its
@@ -68,7 +67,6 @@ pub struct Status {
     /// Number of outages whose end this process has recorded.
     pub outages: u64,
     /// Number of recorded outages that have not ended.
-    #[serde(default)]
     pub open_outages: u64,
     /// Duration of the longest outage that has ended, milliseconds.
     pub longest_outage_ms: u64,
@@ -125,7 +123,6 @@ pub struct Status {
     /// subtracts `clock-skew`.
     pub margin_ms: Option<i64>,
     /// `run` for a simulated cluster, `driver` for the driver of node processes.
-    #[serde(default)]
     #[schemars(extend("enum" = ["run", "driver"]))]
     pub command: String,
     /// Id and generation of the cluster. A simulated one has none.
@@ -235,7 +232,6 @@ pub struct UnservedPeriod {
     pub longest_ms: u64,
     /// Whether the duration and `longest_ms` are upper bounds. A driver knows only what its nodes
     /// reported in the heartbeats before and after the outage.
-    #[serde(default)]
     pub is_upper_bound: bool,
 }
 
@@ -309,7 +305,6 @@ pub struct NodeStatus {
     #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "cut-off", "service-down", "unknown", "down"]))]
     pub state: NodeState,
     /// Its part in the cluster. A removed node is not listed.
-    #[serde(default)]
     pub membership: MemberState,
     /// Whether it can take leases: it is up, is not draining, and is able to serve. Shares and the
     /// average load count only such nodes.
