@@ -43,6 +43,7 @@ mod ignite_server;
 mod import;
 #[cfg(unix)]
 mod instance_file;
+mod interface;
 mod leases_flag;
 #[cfg(target_os = "linux")]
 mod machine;

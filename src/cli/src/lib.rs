@@ -47,4 +47,4 @@ mod status_text;
 mod store_bench;
 mod stored_text;
 
-pub use crate::program::main;
+pub use crate::program::{main, program};

@@ -174,7 +174,9 @@ fn hide_caught_panics_of_sled() {
 
 /// Builds the clap definition of the whole command line. A negative number is parsed as a value, so
 /// that the error says that the value is invalid, and not that the flag is unknown.
-fn program() -> clap::Command {
+///
+/// It is public for the test that keeps a snapshot of all flags.
+pub fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
         let command = compare::describe_settings(args::settings::add_flags(command));
         let command = help::shorten(help::hide_unusable(command));
