@@ -60,6 +60,7 @@ mod own_codec;
 mod plan;
 mod plan_verdict;
 mod queries;
+mod releases;
 #[cfg(target_os = "linux")]
 mod replay;
 mod run;

@@ -188,12 +188,12 @@ fn saved_scenario_deletes_no_history_but_a_settings_file_does() {
 }
 
 #[test]
-fn directory_of_an_earlier_build_is_refused_and_not_changed() {
+fn directory_with_a_damaged_cluster_record_is_refused_and_not_changed() {
     let folder = folder();
     let path = folder.path();
     run(path, "--tables 1 --for 10s");
-    let old = Transaction::put(RECORD_KEY, br#"{"seed":1,"nodes":[]}"#.to_vec());
-    let revision = store(path).invoke(old).unwrap().revision;
+    let damage = Transaction::put(RECORD_KEY, br#"{"seed":1,"nodes":[]}"#.to_vec());
+    let revision = store(path).invoke(damage).unwrap().revision;
     for command in [
         RUN,
         "driver --data d --listen 127.0.0.1:0",
@@ -202,7 +202,7 @@ fn directory_of_an_earlier_build_is_refused_and_not_changed() {
     ] {
         let output = leasehold(path, command);
         assert!(
-            output.code == 1 && output.stderr.contains("of another build"),
+            output.code == 1 && output.stderr.contains("is damaged"),
             "{output:?}"
         );
     }

@@ -22,7 +22,7 @@ use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
-use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums};
+use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums, StoredBucket};
 use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
@@ -64,7 +64,7 @@ pub fn decoders() -> Vec<Decoder> {
         },
         Decoder {
             name: "size bucket",
-            samples: vec![SizeSums::of(&size_records()).encode()],
+            samples: vec![StoredBucket::from(SizeSums::of(&size_records())).encode()],
             reencode: reencode_size_bucket,
             correct_checksum: None,
             min_accepted: 100,
@@ -469,9 +469,9 @@ fn size_record_content(row: &SizeRecord) -> Vec<u8> {
 }
 
 fn reencode_size_bucket(bytes: &[u8]) -> Option<Vec<u8>> {
-    let sums = SizeSums::decode(bytes).ok()?;
-    let mut twice = sums.clone();
-    twice.append(&sums);
+    let bucket = StoredBucket::decode(bytes).ok()?;
+    let mut twice = bucket.sums.clone();
+    twice.append(&bucket.sums);
     assert!(SizeSummary::from(&twice).rows > 0);
-    Some(sums.encode())
+    Some(bucket.encode())
 }

@@ -38,6 +38,7 @@ fn plan(
         name: text.to_owned(),
         path: None,
         checksum: Some(Source::checksum_of(&given)),
+        is_built_in: false,
     });
     let options = StartOptions {
         source,

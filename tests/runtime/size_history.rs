@@ -141,7 +141,7 @@ fn each_hour_at_full_speed_has_a_sample_also_when_it_is_merged() {
     let report = report(&*store, HOUR);
     assert!(report.merged.is_some() && report.buckets.len() >= 4);
     for bucket in report.buckets {
-        for figures in bucket.formats.to_array() {
+        for (_, figures) in bucket.formats.iter() {
             assert!(
                 figures.bytes.is_some()
                     && figures.encode_us.is_some()
@@ -149,7 +149,10 @@ fn each_hour_at_full_speed_has_a_sample_also_when_it_is_merged() {
                 "{bucket:?}"
             );
         }
-        assert!(bucket.formats.compact.is_estimate && !bucket.formats.naive.is_estimate);
+        assert!(
+            bucket.formats[Format::Compact].is_estimate
+                && !bucket.formats[Format::Naive].is_estimate
+        );
     }
 }
 
@@ -161,7 +164,7 @@ fn assert_each_estimate_is_near(operations: &str, cluster: &str) {
     for row in sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap() {
         let state = records::read(&*store, Some(row.revision)).unwrap().unwrap();
         let whole = state.batch().clone().normalized();
-        for (format, figures) in Format::COMPARED.into_iter().zip(row.formats.to_array()) {
+        for (format, figures) in row.formats.iter() {
             let real = codec::encode(format, &whole).unwrap().len();
             let error = figures.bytes.unwrap() as f64 / real as f64 - 1.0;
             assert!(error.abs() <= 0.1, "{scenario}\n{format}: {real}, {row:?}");
@@ -216,7 +219,7 @@ fn estimates_are_near_the_sizes_of_the_encoded_batches() {
     let rows = sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap();
     let summary = report(&*store, HOUR).summary;
     assert_eq!(status.total_stored_bytes, summary.stored_bytes);
-    for (format, figures) in Format::COMPARED.into_iter().zip(summary.formats.to_array()) {
+    for (format, figures) in summary.formats.iter() {
         let mut encoded = 0;
         for row in &rows {
             let state = records::read(&*store, Some(row.revision)).unwrap().unwrap();

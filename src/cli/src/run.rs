@@ -34,7 +34,7 @@ use serde_json::json;
 
 use crate::args::leases::LeasesArgs;
 use crate::args::operations::{
-    EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
+    EARLIER_OR_LONGER, OperationArgs, warn_of_operations_before_their_node,
 };
 use crate::args::settings::has_flag;
 use crate::args::shell::{flag, quoted};
@@ -240,11 +240,7 @@ impl Run {
         store: &dyn Metastorage,
         given: &UserSettings,
     ) -> Result<SimulationStart, CommandError> {
-        let unnamed = (!self.operations.texts.is_empty()).then(|| Source {
-            name: UNNAMED.to_owned(),
-            path: None,
-            checksum: None,
-        });
+        let unnamed = (!self.operations.texts.is_empty()).then(Source::unnamed);
         let options = StartOptions {
             source: given.source.clone().or(unnamed),
             added_operations: self.operations.texts.clone(),
@@ -281,7 +277,7 @@ fn check_command(plan: &SimulationStart, given: &UserSettings, flags: &[&str]) -
     let source = plan.definition.source.as_ref();
     let name = source.map_or("steady", |source| &source.name);
     let mut command = "leasehold check".to_owned();
-    if name != UNNAMED {
+    if name != Source::UNNAMED {
         command += &format!(" {}", quoted(name));
     }
     if let Some(config) = given.config.as_deref().filter(|config| *config != name) {

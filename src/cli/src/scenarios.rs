@@ -104,6 +104,7 @@ pub(crate) fn source(name: &str, file: &SettingsFile) -> Option<Source> {
         name: name.to_owned(),
         path: absolute_path(Path::new(name)).filter(|_| !is_built_in(name)),
         checksum: Some(Source::checksum_of(&file.settings)),
+        is_built_in: is_built_in(name),
     })
 }
 

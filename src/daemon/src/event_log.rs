@@ -99,7 +99,6 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             driver,
             "commands are lost: the store has lost them and has accepted others since. Check tables, nodes and settings"
         ),
-        DriverEvent::RecordUnreadable(reason) => warn!(driver, "{reason}"),
         DriverEvent::RecordRestored => warn!(
             driver,
             "the stored cluster record was incomplete or damaged: it is stored again"

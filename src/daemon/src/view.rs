@@ -248,7 +248,7 @@ impl View {
         let mut sample = self.format_sample()?;
         let [naive, ..] = &sample.formats;
         let medians = self.sizes.read().median_times(naive.bytes?);
-        for (format, median) in sample.formats.iter_mut().zip(medians.to_array()) {
+        for (format, (_, median)) in sample.formats.iter_mut().zip(medians.iter()) {
             if format.encode_us.is_some() && median.encode_us.is_some() {
                 format.encode_us = median.encode_us;
                 format.decode_us = median.decode_us;

@@ -487,7 +487,7 @@ impl Driver {
                 // the stored record is missing, damaged or outdated, the driver at once begins to
                 // write its own copy back.
                 if let Input::Reply(_, StoreReply::Read(stored)) = &input {
-                    if self.record.observe(stored.record.as_ref()) == Ok(true) {
+                    if self.record.observe(stored.record.as_ref()) {
                         self.record.poll(clocks.coarse_now(), Duration::ZERO);
                     }
                     self.follow_record(clocks, out);
@@ -531,15 +531,8 @@ impl Driver {
                 }
             }
         }
-        // The store belongs to another cluster, for example because it was emptied and initialised
-        // again. The driver halts, so that it does not mix the leases of two clusters. See the test
-        // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
-        if let Some(other) = self.record.other_cluster {
+        if let Some(reason) = self.record.halt_reason.clone() {
             self.ready_connections.clear();
-            let own = self.catalog.record().identity.id;
-            let reason = format!(
-                "its store has cluster {other} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
-            );
             return out.push(DriverOutput::Placement(Output::Event(DriverEvent::Halted(
                 reason,
             ))));
@@ -1096,10 +1089,10 @@ impl Driver {
     /// Passes an input to the placement driver. Offers and newly stored leases go to the
     /// connections of their nodes, and all other outputs to `out`.
     fn step_placement(&mut self, clocks: DriverClocks, input: Input, out: &mut Vec<DriverOutput>) {
-        // The store belongs to another cluster, so the driver halts at the end of this step, and
-        // must not write any leases before that. See the test
+        // The store belongs to another cluster or to a newer release, so the driver halts at the
+        // end of this step, and must not write any leases before that. See the test
         // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
-        if self.record.other_cluster.is_some() {
+        if self.record.halt_reason.is_some() {
             return;
         }
         let readings = ClockReadings {

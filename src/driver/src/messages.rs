@@ -201,8 +201,6 @@ pub enum DriverEvent {
     /// other changes since. The lost changes are not restored, so an operator has to repeat those
     /// commands.
     CommandsLost,
-    /// The stored cluster record can't be decoded. Contains the reason.
-    RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForLostLeases(LeaseWait),
     /// With true: the store has begun to answer the active driver too late to renew leases in time.

@@ -19,7 +19,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
@@ -27,10 +26,9 @@ use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminError, AdminResult, Answer, CommandId, RecordChange,
 };
-use leasehold_metadata::catalog::error::InvalidRecord;
+use leasehold_metadata::catalog::error::UnreadableRecord;
 use leasehold_metadata::catalog::members::Availability;
 use leasehold_metadata::catalog::record::ClusterRecord;
-use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Bytes;
 
@@ -64,8 +62,9 @@ pub(crate) struct RecordSync {
     /// When the last successful read or write of the cluster record was first sent. So `catalog`
     /// has all changes that were stored before this time.
     pub read_at: LocalTime,
-    /// Set if the store has the record of another cluster. The driver then halts.
-    pub other_cluster: Option<ClusterId>,
+    /// Set if the store has the record of another cluster or of a newer release. The driver then
+    /// halts, and gives this reason.
+    pub halt_reason: Option<String>,
     commands: VecDeque<QueuedCommand>,
     pending: Option<StoreRequest>,
     /// The id of the last request. Replies with other ids are ignored.
@@ -112,7 +111,7 @@ impl RecordSync {
             catalog,
             outputs: Vec::new(),
             read_at: LocalTime::ZERO,
-            other_cluster: None,
+            halt_reason: None,
             commands: VecDeque::new(),
             pending: None,
             id: FIRST_REQUEST_ID,
@@ -201,24 +200,32 @@ impl RecordSync {
 
     /// Merges a cluster record from the store into the driver's own. `stored` is `None` if the key
     /// is missing. Returns whether the driver must write its record back, because the stored one is
-    /// missing, is damaged or lacks changes.
-    pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, InvalidRecord> {
+    /// missing, is damaged or lacks changes. May set `halt_reason` instead.
+    pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> bool {
         let Some(stored) = stored.filter(|value| *value != self.catalog.encoded()) else {
-            return Ok(stored.is_none());
+            return stored.is_none();
         };
-        // The stored cluster record has a wrong checksum, so the driver must replace it with its
-        // own copy.
-        if !ClusterRecord::is_intact(stored) {
-            return Ok(true);
-        }
-        let stored = Catalog::decode(stored.clone())?;
+        let stored = match Catalog::decode(stored.clone()) {
+            Ok(stored) => stored,
+            Err(UnreadableRecord::Damaged) => return true,
+            // A newer release has written the cluster record. This driver must not overwrite it,
+            // and with its outdated copy it would remove the leases of new tables. See the test
+            // `intact_record_that_is_not_understood_halts_the_driver`.
+            Err(error) => {
+                self.halt_reason = Some(error.to_string());
+                return false;
+            }
+        };
         let id = stored.record().identity.id;
+        let own = self.catalog.record().identity.id;
         // The store belongs to another cluster, for example because it was emptied and initialised
         // again. This driver must not write to it. See the test
         // `driver_of_another_cluster_gets_neither_the_node_nor_the_store`.
-        if id != self.catalog.record().identity.id {
-            self.other_cluster = Some(id);
-            return Err(InvalidRecord(format!("it is of cluster {id}")));
+        if id != own {
+            self.halt_reason = Some(format!(
+                "its store has cluster {id} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
+            ));
+            return false;
         }
         let merged = self.catalog.record().merge(stored.record());
         let known = self.catalog.record();
@@ -234,7 +241,7 @@ impl RecordSync {
         if merged != *self.catalog.record() {
             self.catalog = Arc::new(self.catalog.with_record(merged));
         }
-        Ok(needs_restoring)
+        needs_restoring
     }
 
     /// Handles the store's reply to a read or a replacement of the cluster record, and sends the
@@ -281,20 +288,10 @@ impl RecordSync {
             }
             _ => return,
         };
-        let needs_restoring = match self.observe(stored.as_ref()) {
-            Ok(needs_restoring) => needs_restoring,
-            // The stored cluster record has the right checksum, but this driver can't use it.
-            // Another release of leasehold may have written it, so the driver does not overwrite
-            // it. See the test `intact_record_that_is_not_understood_is_not_replaced`.
-            Err(reason) => {
-                let reason = RecordError::Cluster(reason).to_string();
-                if self.error.replace(reason.clone()).as_ref() != Some(&reason) {
-                    self.outputs
-                        .push(SyncOutput::Event(DriverEvent::RecordUnreadable(reason)));
-                }
-                return;
-            }
-        };
+        let needs_restoring = self.observe(stored.as_ref());
+        if self.halt_reason.is_some() {
+            return;
+        }
         // The stored cluster record was deleted, damaged or restored from a backup. The driver
         // writes its own copy back before it makes any other change. See the test
         // `running_driver_stores_a_lost_record_again`.
@@ -516,18 +513,12 @@ mod tests {
     }
 
     #[test]
-    fn intact_record_that_is_not_understood_is_not_replaced() {
+    fn intact_record_that_is_not_understood_halts_the_driver() {
         let mut sync = with_sent_command();
         let mut record = sync.catalog.record().clone();
         record.history.clear();
         reply_with(&mut sync, &Catalog::new(record));
-        assert!(
-            matches!(
-                sync.outputs[..],
-                [SyncOutput::Event(DriverEvent::RecordUnreadable(_))]
-            ),
-            "{:?}",
-            sync.outputs
-        );
+        assert!(sync.outputs.is_empty(), "{:?}", sync.outputs);
+        assert!(sync.halt_reason.unwrap().contains("a newer release"));
     }
 }

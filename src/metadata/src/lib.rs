@@ -21,4 +21,5 @@ pub mod counted;
 mod json;
 pub mod outages;
 pub mod records;
+mod release;
 pub mod start;

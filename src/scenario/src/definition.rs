@@ -8,12 +8,13 @@
 use std::path::PathBuf;
 
 use leasehold_format::model::time::{ClusterTime, as_micros};
+use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::setting::{Key, Scope, to_text};
 use leasehold_metadata::config::{Origin, Settings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{OriginalCluster, Scenario, keys};
+use crate::{OriginalCluster, Scenario, ScenarioError, key_named, keys};
 
 /// The settings whose times count from the start of a scenario. A run without a scenario does not
 /// store them.
@@ -48,13 +49,35 @@ pub struct Source {
     /// The [checksum](Settings::checksum) of the scenario. `None` for the file of `--config`,
     /// whose settings may change from run to run. Only its operations must stay the same.
     pub checksum: Option<u32>,
+    /// Whether the user has named a built-in scenario. It is false in a stored source.
+    #[serde(skip)]
+    pub is_built_in: bool,
 }
 
 impl Source {
+    /// The name of a scenario that has only the operations of `--do`, or whose name is not known.
+    pub const UNNAMED: &str = "what-if";
+
+    /// The source of a scenario without a file or a name.
+    pub fn unnamed() -> Self {
+        Self {
+            name: Self::UNNAMED.to_owned(),
+            path: None,
+            checksum: None,
+            is_built_in: false,
+        }
+    }
+
     /// The checksum of the settings of a scenario file. Comments, the description and the
     /// expectations don't count, because they have no effect on a run.
     pub fn checksum_of(file: &Settings) -> u32 {
         file.checksum(keys().filter(|key| key.scope != Scope::Check && key.name != "description"))
+    }
+
+    /// Whether this given source is the scenario that was started from the `stored` one. For a
+    /// built-in scenario the name is enough, because its content can differ between releases.
+    pub(crate) fn is_same_scenario(&self, stored: &Self) -> bool {
+        self.checksum == stored.checksum || (self.is_built_in && self.is_same_file(stored))
     }
 
     /// Whether both are the same file or the same built-in scenario, whatever their contents.
@@ -110,6 +133,16 @@ impl Definition {
             ));
         }
         notes
+    }
+
+    /// Parses the stored values. The cluster settings of the result are only the defaults. Fails
+    /// for a setting or an operation that this release does not know.
+    pub(crate) fn to_scenario(&self) -> Result<Scenario, ScenarioError> {
+        if let Some(name) = self.settings.keys().find(|name| key_named(name).is_none()) {
+            let reason = format!("unknown setting `{}`", name.escape_debug());
+            return Err(SettingError(reason).into());
+        }
+        Scenario::from_settings(&self.to_layer())
     }
 
     /// The stored values as [`Settings`], on top of which the caller can add those of files and

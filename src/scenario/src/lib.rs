@@ -16,6 +16,7 @@
 pub mod assumptions;
 mod config;
 mod definition;
+mod earlier_workload;
 mod effect;
 mod error;
 mod expectation;

@@ -21,6 +21,8 @@ use crate::{Operation, Scenario};
 /// `leasehold run` stores the progress after each operation, before any effect of that operation
 /// reaches the store. A crash loses only the latest writes, so the store never has an effect of an
 /// operation that its progress still lists as upcoming.
+///
+/// A field needs `#[serde(default)]` if a progress of an earlier release can lack it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     /// For how much cluster time the scenario has run so far, in all runs together.
@@ -58,8 +60,10 @@ pub struct Progress {
     pub crashed: BTreeSet<NodeName>,
     /// The nodes that have failed recently, so that the drivers don't yet move leases to them for
     /// balancing.
+    #[serde(default)]
     pub distrusted: Vec<DistrustedNode>,
     /// The operations that were requested over HTTP, and that may still be going on.
+    #[serde(default)]
     pub requested: Vec<RequestedOperation>,
 }
 

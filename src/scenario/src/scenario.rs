@@ -187,6 +187,15 @@ impl Scenario {
         }
     }
 
+    /// The cluster with which this scenario starts.
+    pub(crate) fn starting_cluster(&self) -> OriginalCluster {
+        OriginalCluster {
+            nodes: self.process_names().nodes().to_vec(),
+            timings: self.timings,
+            detection: self.failures.detection,
+        }
+    }
+
     /// Replaces the settings of the cluster, and keeps those of the simulated world, such as the
     /// network and the operations.
     fn with_config(mut self, config: ClusterConfig) -> Self {

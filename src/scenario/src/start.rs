@@ -7,19 +7,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::config::{Origin, Settings};
-use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
+use leasehold_metadata::records::{ReadError, read_time};
 use leasehold_metadata::start::{Environment, Start, StartError};
 use leasehold_metastorage::store::Metastorage;
 use serde_json::Map;
 
 use crate::definition::{Definition, Source};
-use crate::{Action, OriginalCluster, Progress, Scenario, ScenarioError, keys};
+use crate::{Action, Progress, Scenario, ScenarioError, earlier_workload, keys};
 
 const CHANGED_SCENARIO: &str = "it has changed since it was started on this cluster\n\
     To continue the stored version, run the same command without this file.\n\
@@ -97,7 +99,7 @@ impl SimulationStart {
         options: &StartOptions,
         environment: &dyn Environment,
     ) -> Result<Self, StartError> {
-        let stored = match StoredScenario::read(store) {
+        let stored = match StoredScenario::read(store, given, options) {
             Err(StartError::DamagedScenario(_)) if options.ends_scenario => None,
             stored => stored?,
         };
@@ -157,11 +159,7 @@ impl SimulationStart {
             source: options.source.clone(),
             settings: Map::new(),
             added_operations: options.added_operations.clone(),
-            original: OriginalCluster {
-                nodes: scenario.process_names().nodes().to_vec(),
-                timings: scenario.timings,
-                detection: scenario.failures.detection,
-            },
+            original: scenario.starting_cluster(),
         };
         definition.set_values(&scenario, &start.settings);
         let mut plan = Self {
@@ -277,27 +275,45 @@ struct StoredScenario {
 
 impl StoredScenario {
     /// Returns `None` if the cluster has no definition. May block.
-    fn read(store: &dyn Metastorage) -> Result<Option<Self>, StartError> {
+    fn read(
+        store: &dyn Metastorage,
+        given: &Settings,
+        options: &StartOptions,
+    ) -> Result<Option<Self>, StartError> {
         let catalog = read_catalog(store)?;
-        let started_at = catalog.map_or(ClusterTime::ZERO, |catalog| {
-            catalog.record().settings.operations_from
-        });
+        let record = catalog.as_ref().map(Catalog::record);
+        let started_at = record.map_or(ClusterTime::ZERO, |record| record.settings.operations_from);
         let to_start_error = |error| match error {
-            ReadError::Record(error) => StartError::DamagedScenario(error.to_string()),
+            ReadError::Record(error) if error.is_loss() => {
+                StartError::DamagedScenario(error.to_string())
+            }
             error => error.into(),
         };
         let definition: Option<Definition> =
             scenario::read(store, DEFINITION_KEY).map_err(to_start_error)?;
-        // A start stores the cluster record before the definition. If it was killed in between, the
-        // stored definition is that of an earlier scenario, and is ignored. No operation of the new
-        // scenario has run then.
-        let Some(definition) = definition.filter(|stored| stored.started_at == started_at) else {
-            return Ok(None);
+        let (definition, progress) = match (definition, record) {
+            // A start stores the cluster record before the definition. If it was killed in between,
+            // the stored definition is that of an earlier scenario, and is ignored. No operation of
+            // the new scenario has run then.
+            (Some(definition), _) if definition.started_at != started_at => return Ok(None),
+            (Some(definition), _) => {
+                let progress = scenario::read(store, PROGRESS_KEY).map_err(to_start_error)?;
+                (definition, progress)
+            }
+            (None, Some(record)) => {
+                let time = read_time(store, None)?.map_or(started_at, HybridTimestamp::time);
+                match earlier_workload::read(record, time, options.source.as_ref(), given)? {
+                    Some((definition, progress)) => (definition, Some(progress)),
+                    None => return Ok(None),
+                }
+            }
+            (None, None) => return Ok(None),
         };
-        let scenario = Scenario::from_settings(&definition.to_layer())
-            .map_err(|error| StartError::DamagedScenario(error.to_string()))?;
-        let progress: Option<Progress> =
-            scenario::read(store, PROGRESS_KEY).map_err(to_start_error)?;
+        let scenario = definition.to_scenario().map_err(|error| {
+            StartError::Newer(format!(
+                "the stored scenario needs a newer release ({error})"
+            ))
+        })?;
         // The progress may only name operations that the definition has. A run without a scenario
         // is exempt, because its operations are not stored.
         let fits =
@@ -333,12 +349,12 @@ impl StoredScenario {
         let mut own = self.scenario.operations.clone();
         own.truncate(own.len().saturating_sub(added.len()));
         let has_same_operations = Scenario::from_settings(given)?.operations == own;
-        let checksum = options.source.as_ref().and_then(|source| source.checksum);
-        Ok(match checksum {
-            // A scenario was given, and must be unchanged. If `--config` overrides its operations,
-            // these must be the stored ones too.
-            Some(_) => {
-                checksum == stored_source.checksum
+        let source = options.source.as_ref();
+        Ok(match source.filter(|source| source.checksum.is_some()) {
+            // A scenario was given, and must be the stored one. If `--config` overrides its
+            // operations, these must be the stored ones too.
+            Some(source) => {
+                source.is_same_scenario(stored_source)
                     && (given.origin("operation") < Origin::Config || has_same_operations)
             }
             None => !given.is_given("operation") || has_same_operations,

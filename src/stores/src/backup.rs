@@ -85,8 +85,10 @@ pub enum BackupReadError {
     /// The input does not begin with the magic bytes of a backup.
     #[error("this is not a backup of leasehold")]
     NotABackup,
-    /// The backup has another version of the format.
-    #[error("the backup has format version {0}, this program reads version {VERSION}")]
+    /// The backup has a later version of the format.
+    #[error(
+        "the backup has format version {0}, not {VERSION}: it needs a newer release of leasehold"
+    )]
     UnsupportedVersion(u32),
     /// The input ends too early.
     #[error("the backup is truncated: it ends at byte {offset}")]

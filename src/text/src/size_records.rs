@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 
+use leasehold_format::codec::Format;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{ComparedFormats, SizeBucket};
 
@@ -71,13 +72,13 @@ pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Resu
 
 /// Writes the [`FORMAT_COLUMNS`], and ends the line. Unknown values are empty.
 fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Result<()> {
-    for figures in [formats.compact, formats.columnar] {
+    for figures in [formats[Format::Compact], formats[Format::Columnar]] {
         match figures.bytes {
             Some(bytes) => write!(text, ",{bytes},{}", figures.is_estimate)?,
             None => write!(text, ",,")?,
         }
     }
-    for figures in formats.to_array() {
+    for (_, figures) in formats.iter() {
         match figures.encode_us.zip(figures.decode_us) {
             Some((encode_us, decode_us)) => write!(text, ",{encode_us},{decode_us}")?,
             None => write!(text, ",,")?,

@@ -15,10 +15,6 @@ use leasehold_sim::first_renewal;
 
 use crate::output::{CommandError, short_duration, warn};
 
-/// The name that messages use for the scenario if the user has named none, and has only given
-/// operations with `--do`.
-pub(crate) const UNNAMED: &str = "what-if";
-
 /// The advice for an operation that would happen after the end of the run.
 pub(crate) const EARLIER_OR_LONGER: &str = "give an earlier `at` or a longer --for";
 

@@ -81,6 +81,7 @@ impl UserSettings {
                     name: path.display().to_string(),
                     path: scenarios::absolute_path(path),
                     checksum: None,
+                    is_built_in: false,
                 });
             }
             files.push((path.display().to_string(), file));

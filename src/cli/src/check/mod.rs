@@ -26,7 +26,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Action, Scenario, keys};
+use leasehold_scenario::{Action, Scenario, Source, keys};
 use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
@@ -35,7 +35,7 @@ use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
 
 use crate::args::operations::{
-    EARLIER_OR_LONGER, OperationArgs, UNNAMED, warn_of_operations_before_their_node,
+    EARLIER_OR_LONGER, OperationArgs, warn_of_operations_before_their_node,
 };
 use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
@@ -207,7 +207,7 @@ impl Check {
             mut scenario,
             settings,
         } = basis;
-        let name = self.scenario_name().unwrap_or(UNNAMED);
+        let name = self.scenario_name().unwrap_or(Source::UNNAMED);
         let invalid = |error| self.given.error(error);
         self.given
             .check_timings(&settings, scenario.surroundings())?;
@@ -341,7 +341,7 @@ impl Check {
         interrupt: &Interrupt,
     ) -> CampaignInfo<'_> {
         CampaignInfo {
-            scenario: self.scenario_name().unwrap_or(UNNAMED),
+            scenario: self.scenario_name().unwrap_or(Source::UNNAMED),
             data_flags: self.data_flags(),
             model: scenario.model,
             nodes: scenario.cluster.nodes,

@@ -13,7 +13,7 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Model;
-use leasehold_scenario::{Action, Scenario, StoreMajority};
+use leasehold_scenario::{Action, Scenario, Source, StoreMajority};
 use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::expectations::ExpectationResult;
@@ -21,7 +21,6 @@ use leasehold_sim::explanation::{Explanation, TimelineEntry};
 use leasehold_sim::shrink::ShrinkResult;
 use serde_json::{Value, json};
 
-use crate::args::operations::UNNAMED;
 use crate::args::shell::wrapped_command;
 use crate::basis::{Basis, SIMULATED};
 use crate::build_info;
@@ -287,7 +286,7 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     };
     let seeds = counted(summary.seeds, "seed");
     match info.scenario {
-        UNNAMED => format!("No violation was found in {seeds}{reservation}."),
+        Source::UNNAMED => format!("No violation was found in {seeds}{reservation}."),
         name => format!("No violation was found in {seeds} of {name}{reservation}."),
     }
 }

@@ -60,7 +60,8 @@ impl Verify {
         let report = match self.data.open() {
             Ok(OpenStore { store, sled, .. }) => {
                 let max_skew = self.max_skew.unwrap_or_else(|| lowest_max_skew(&*store));
-                let mut report = verify(&*store, max_skew)?;
+                let mut report = verify(&*store, max_skew)
+                    .map_err(|error| CommandError::Failed(error.to_string()))?;
                 match sled.map_or(Ok(()), |sled| sled.check_pages()) {
                     Err(StoreError::Damaged(why)) => {
                         add_unless_listed(&mut report, why.message().to_owned());

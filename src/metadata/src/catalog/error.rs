@@ -1,6 +1,9 @@
 //! The errors of settings and of stored cluster records.
 
+use semver::Version;
 use thiserror::Error;
+
+use crate::release::this_release;
 
 /// Why the value of a setting is invalid. The message says what to write instead.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -15,6 +18,28 @@ pub struct InvalidRecord(pub String);
 impl From<SettingError> for InvalidRecord {
     fn from(error: SettingError) -> Self {
         Self(error.0)
+    }
+}
+
+/// Why this release can't use a stored cluster record.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum UnreadableRecord {
+    /// The checksum is missing or wrong.
+    #[error(
+        "the cluster record (key cluster/identity) is damaged: a running driver repairs it. Without one, use `leasehold restore` or `leasehold init --cluster-id`"
+    )]
+    Damaged,
+    /// The record says that only this release and later ones may use the store.
+    #[error("the store needs leasehold {0} or newer, but this is {own}", own = this_release())]
+    Needs(Version),
+    /// The checksum is right, but the content is not understood, for this reason.
+    #[error("the cluster record needs a newer release than leasehold {own} ({0})", own = this_release())]
+    Unknown(String),
+}
+
+impl From<InvalidRecord> for UnreadableRecord {
+    fn from(error: InvalidRecord) -> Self {
+        Self::Unknown(error.0)
     }
 }
 

@@ -20,6 +20,7 @@ pub mod rules;
 pub mod setting;
 pub mod settings;
 pub mod storage_policy;
+mod stored_record;
 pub mod tables;
 pub mod timings;
 
@@ -32,7 +33,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
-use crate::catalog::error::{InvalidRecord, SettingError};
+use crate::catalog::error::{InvalidRecord, SettingError, UnreadableRecord};
 use crate::catalog::members::{Availability, MemberState, MemberStates};
 use crate::catalog::placement::Placement;
 use crate::catalog::record::ClusterRecord;
@@ -85,15 +86,11 @@ impl Catalog {
     /// Decodes and validates a stored cluster record.
     ///
     /// # Errors
-    /// If it is damaged, or of another build.
-    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, InvalidRecord> {
-        if !ClusterRecord::is_intact(&encoded) {
-            return Err(InvalidRecord("its checksum is missing or wrong".to_owned()));
-        }
-        let record: ClusterRecord =
-            serde_json::from_slice(&encoded).map_err(|error| InvalidRecord(error.to_string()))?;
+    /// If it is damaged, or of a newer release.
+    pub fn decode(encoded: Arc<[u8]>) -> Result<Self, UnreadableRecord> {
+        let record = ClusterRecord::decode(&encoded)?;
         record.validate()?;
-        let settings = record.settings.parse()?;
+        let settings = record.settings.parse().map_err(InvalidRecord::from)?;
         Ok(Self {
             encoded,
             settings,

@@ -16,7 +16,9 @@ use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL, WallTime, as_millis};
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_injected_bugs::inject;
+use semver::Version;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
 
 use crate::catalog::command::CommandId;
 use crate::catalog::error::InvalidRecord;
@@ -29,7 +31,6 @@ use crate::catalog::setting::check_ranges;
 use crate::catalog::settings::{ClusterSettings, StoredSettings};
 use crate::catalog::tables::Tables;
 use crate::catalog::timings::{ReplacedTimings, Waits};
-use crate::json::to_json;
 
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -78,6 +79,13 @@ pub struct ClusterRecord {
     /// The latest versions, oldest first. Each command makes one; a node that joins or leaves does
     /// not.
     pub history: VecDeque<RecordVersion>,
+    /// The oldest release that may use the store, because earlier ones would lose some of its
+    /// data. `None` if no such release is known. It is never lowered.
+    #[serde(skip)]
+    pub needs: Option<Version>,
+    /// The fields of newer releases. They are stored again with each change of the record.
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// Where the nodes of a cluster come from.
@@ -107,26 +115,7 @@ pub struct RecordVersion {
     pub last_table: i32,
 }
 
-/// The first bytes of a stored cluster record: the opening brace, and a JSON field with the CRC-32
-/// of `rest`, the bytes after it.
-fn checksum_field(rest: &[u8]) -> Vec<u8> {
-    format!(r#"{{"crc32":"{:08x}","#, crc32fast::hash(rest)).into_bytes()
-}
-
 impl ClusterRecord {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let json = to_json(self);
-        // The checksum field replaces the opening brace.
-        let rest = &json[1..];
-        [&checksum_field(rest), rest].concat()
-    }
-
-    /// Whether a stored record has the right checksum.
-    pub fn is_intact(encoded: &[u8]) -> bool {
-        let parts = encoded.split_at_checked(checksum_field(&[]).len());
-        parts.is_some_and(|(field, rest)| field == checksum_field(rest))
-    }
-
     /// Begins a new generation at `time`, for a cluster that is restored or created again. Its
     /// first driver will wait for the leases of the old generation. `longest_lease` is the longest
     /// lease interval that the cluster has had since this record was stored. Without it, the
@@ -205,11 +194,6 @@ impl ClusterRecord {
                 "its history is empty or not in ascending order".to_owned(),
             ));
         }
-        if self.settings.chosen.contains_key("operation") {
-            return Err(InvalidRecord(
-                "it has the operations of a scenario".to_owned(),
-            ));
-        }
         if self.earlier_lease > Some(MAX_LEASE_INTERVAL) {
             return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
         }
@@ -276,6 +260,7 @@ impl ClusterRecord {
             (stored.clone(), self)
         };
         merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
+        merged.needs = merged.needs.max(other.needs.clone());
         merged.earlier_lease = merged.earlier_lease.min(other.earlier_lease);
         let mut members = merged.members.clone();
         members.merge(&other.members, self.version() == stored.version());

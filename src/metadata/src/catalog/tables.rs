@@ -27,6 +27,7 @@ pub struct Tables {
 
 /// Tables or zones with consecutive ids and the same number of partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct IdRange {
     kind: GroupKind,
     first: i32,

@@ -40,15 +40,33 @@ pub fn to_stored(
     stored
 }
 
+/// Copies from `old` to `new` the settings that this release does not know, because another one has
+/// stored them.
+pub(crate) fn keep_unknown(old: &StoredSettings, new: &mut StoredSettings) {
+    for (old, new) in [
+        (&old.chosen, &mut new.chosen),
+        (&old.defaults, &mut new.defaults),
+        (&old.assumed, &mut new.assumed),
+    ] {
+        for (name, value) in old.iter().filter(|(name, _)| !is_known(name)) {
+            new.insert(name.clone(), value.clone());
+        }
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    ClusterConfig::key_named(name).is_some()
+}
+
 /// The settings of a cluster record as a layer that others can override. The values that an import
-/// has only assumed are left out.
+/// has only assumed are left out, and so are the settings that this release does not know.
 pub fn to_layer(record: &ClusterRecord) -> Settings {
     let mut layer = Settings::default();
     for (values, origin) in [
         (&record.settings.defaults, Origin::StoredDefault),
         (&record.settings.chosen, Origin::Stored),
     ] {
-        for (name, value) in values {
+        for (name, value) in values.iter().filter(|(name, _)| is_known(name)) {
             layer.set(name, value.clone(), origin);
         }
     }

@@ -14,7 +14,7 @@ use thiserror::Error;
 use crate::catalog::Catalog;
 use crate::catalog::limits::FixedLimits;
 use crate::records::cluster::RECORD_KEY;
-use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, WAITS_KEY, decode_time};
+use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, SIZE_PACK_PREFIX, WAITS_KEY, decode_time};
 use crate::records::read::{ReadError, read};
 use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
 use crate::records::sizes::merge_transaction;
@@ -81,6 +81,11 @@ pub enum PrefixError {
     /// The prefix has keys that are not those of an unfinished copy.
     #[error("the prefix has keys already: choose an empty one")]
     NotEmpty,
+    /// The source has size records that this release can't merge without loss.
+    #[error(
+        "the backup has size records of a newer release: restore it with that release, or into a data directory. Nothing was changed."
+    )]
+    NewerSizes,
     /// A condition of a write has failed.
     #[error("another process writes to the prefix")]
     ConcurrentWrite,
@@ -93,7 +98,8 @@ pub enum PrefixError {
 /// copy in `target` is replaced. `source` is changed too: its size records are merged. May block.
 ///
 /// # Errors
-/// If a store fails, or `target` has other keys or is nested with the prefix of another cluster.
+/// If a store fails, `source` has size records of a newer release, or `target` has other keys or is
+/// nested with the prefix of another cluster.
 pub fn copy_cluster(
     source: &dyn Metastorage,
     catalog: &Catalog,
@@ -106,6 +112,7 @@ pub fn copy_cluster(
     if target.get(COPY_KEY, None)?.is_none() && !target.range(&page)?.is_empty() {
         return Err(PrefixError::NotEmpty);
     }
+    merge_all_sizes(source)?;
     let id = Bytes::from(crc32fast::hash(catalog.encoded()).to_be_bytes());
     let write = |own: Option<&Bytes>, success| {
         let mut conditions = vec![Condition::Absent(RECORD_KEY.into())];
@@ -134,14 +141,6 @@ pub fn copy_cluster(
         )?;
     }
 
-    while let Some(merge) = merge_transaction(
-        source,
-        ClusterTime::MAX,
-        ClusterTime::MAX,
-        &FixedLimits::default(),
-    )? {
-        source.invoke(merge)?;
-    }
     let (mut puts, mut bytes) = (Vec::new(), 0);
     for entry in source.range(&Range::default())? {
         if *entry.key == *RECORD_KEY
@@ -195,4 +194,21 @@ pub fn copy_cluster(
             Op::Put(RECORD_KEY.into(), catalog.encoded().clone()),
         ],
     )
+}
+
+/// Replaces all size records and packs by their sums.
+fn merge_all_sizes(store: &dyn Metastorage) -> Result<(), PrefixError> {
+    let limits = FixedLimits::default();
+    while let Some(merge) = merge_transaction(store, ClusterTime::MAX, ClusterTime::MAX, &limits)? {
+        store.invoke(merge)?;
+    }
+    let first_pack = Range {
+        limit: Some(1),
+        ..Range::prefix(SIZE_PACK_PREFIX)
+    };
+    if store.range(&first_pack)?.is_empty() {
+        Ok(())
+    } else {
+        Err(PrefixError::NewerSizes)
+    }
 }

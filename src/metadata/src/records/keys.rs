@@ -14,10 +14,11 @@ use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_LEASE_INTERVAL
 use leasehold_metastorage::store::{Bytes, Entry, Range, Revision};
 use thiserror::Error;
 
-use crate::catalog::error::InvalidRecord;
+use crate::catalog::error::UnreadableRecord;
 use crate::catalog::timings::Waits;
 use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
 use crate::records::request::{Epoch, TakeoverId};
+use crate::release::this_release;
 
 /// Prefix of the keys that drivers watch: the leases, the epoch and the heartbeat.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -153,14 +154,9 @@ pub(super) fn decode_takeover(entry: &Entry) -> Result<TakeoverId, RecordError> 
     let invalid = |reason: &str| RecordError::invalid("epoch", entry.mod_revision, reason);
     let (time, nonce) = match checked("epoch", entry)?.as_chunks() {
         ([time], []) => (time, None),
-        ([time, nonce], []) if *nonce != [0; 8] => {
-            (time, NonZeroU64::new(u64::from_be_bytes(*nonce)))
-        }
-        _ => {
-            return Err(invalid(
-                "expected a time, and at most one number that is not 0",
-            ));
-        }
+        ([_, nonce], []) if *nonce == [0; 8] => return Err(invalid("its random number is 0")),
+        ([time, nonce], []) => (time, NonZeroU64::new(u64::from_be_bytes(*nonce))),
+        _ => return Err(unknown_length("epoch", entry)),
     };
     let time = HybridTimestamp::from_packed(u64::from_be_bytes(*time))
         .map_err(|error| invalid(&error.to_string()))?;
@@ -196,8 +192,14 @@ fn checked_array<const N: usize>(
     entry: &Entry,
 ) -> Result<[u8; N], RecordError> {
     let content = checked(what, entry)?.try_into();
-    content
-        .map_err(|_| RecordError::invalid(what, entry.mod_revision, format!("expected {N} bytes")))
+    content.map_err(|_| unknown_length(what, entry))
+}
+
+/// The error for a value without a version that has the right checksum, but another length than
+/// this release writes.
+pub(super) fn unknown_length(what: &'static str, entry: &Entry) -> RecordError {
+    let reason = format!("it has {} bytes", entry.value.len());
+    RecordError::unsupported(what, entry.mod_revision, reason)
 }
 
 /// Decodes one of the small values below [`LEASE_PREFIX`], and returns the error if it is damaged.
@@ -230,9 +232,8 @@ pub(crate) fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Byt
 pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, RecordError> {
     let invalid = |reason| RecordError::invalid("Done", entry.mod_revision, reason);
     let content = checked("Done", entry)?;
-    let size = content.len();
-    if !size.is_multiple_of(24) {
-        return Err(invalid(format!("{size} bytes are no multiple of 24")));
+    if !content.len().is_multiple_of(24) {
+        return Err(unknown_length("Done", entry));
     }
     let (words, _) = content.as_chunks::<8>();
     let (nodes, _) = words.as_chunks::<3>();
@@ -259,19 +260,20 @@ pub(crate) fn encode_waits(waits: Waits) -> Bytes {
 /// # Errors
 /// If the value is not three times of at most the longest lease interval.
 pub(crate) fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
-    if let (&[a, b, c], []) = checked("waits", entry)?.as_chunks::<8>()
-        && let [lease_interval, max_skew, takeover] =
-            [a, b, c].map(u64::from_be_bytes).map(Duration::from_millis)
-        && lease_interval.max(max_skew).max(takeover) <= MAX_LEASE_INTERVAL
-    {
-        return Ok(Waits {
-            lease_interval,
-            max_skew,
-            takeover,
-        });
+    let (&[a, b, c], []) = checked("waits", entry)?.as_chunks::<8>() else {
+        return Err(unknown_length("waits", entry));
+    };
+    let [lease_interval, max_skew, takeover] =
+        [a, b, c].map(u64::from_be_bytes).map(Duration::from_millis);
+    if lease_interval.max(max_skew).max(takeover) > MAX_LEASE_INTERVAL {
+        let reason = "not three valid times";
+        return Err(RecordError::invalid("waits", entry.mod_revision, reason));
     }
-    let reason = "not three valid times";
-    Err(RecordError::invalid("waits", entry.mod_revision, reason))
+    Ok(Waits {
+        lease_interval,
+        max_skew,
+        takeover,
+    })
 }
 
 /// Why leases can't be stored, or stored values can't be read.
@@ -294,7 +296,10 @@ pub enum RecordError {
         reason: String,
     },
     /// A value is not damaged, but this release can't read it. It must not be replaced.
-    #[error("{what} of revision {revision}: {reason}")]
+    #[error(
+        "{what} of revision {revision}: it needs a newer release than leasehold {own} ({reason})",
+        own = this_release()
+    )]
     Unsupported {
         /// Kind of the value.
         what: &'static str,
@@ -304,10 +309,8 @@ pub enum RecordError {
         reason: String,
     },
     /// The cluster record can't be decoded.
-    #[error(
-        "the cluster record (key cluster/identity) is damaged or of another build ({0}): a running driver repairs damage. Without one, use the build that wrote it, `leasehold restore`, or `leasehold init --cluster-id`"
-    )]
-    Cluster(InvalidRecord),
+    #[error(transparent)]
+    Cluster(#[from] UnreadableRecord),
     /// The next delta is missing, but a later one exists.
     #[error(
         "delta {delta_index} after the snapshot of revision {snapshot_revision} is missing, but a \
@@ -333,6 +336,15 @@ impl RecordError {
         matches!(
             self,
             Self::MissingDelta { .. } | Self::MissingSnapshot | Self::Invalid { .. }
+        )
+    }
+
+    /// Whether a newer release has written the value.
+    pub const fn is_newer(&self) -> bool {
+        matches!(
+            self,
+            Self::Unsupported { .. }
+                | Self::Cluster(UnreadableRecord::Needs(_) | UnreadableRecord::Unknown(_))
         )
     }
 

@@ -23,7 +23,8 @@
 //! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one
 //! if that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
-//! Each value has a [`checksum`]. A driver treats a damaged value like a missing one.
+//! Each value has a [`checksum`]. A driver treats a damaged value like a missing one. A value of a
+//! [`newer`] release is not damaged.
 //!
 //! One transaction writes a batch, its size record and a heartbeat. `commit` has its conditions.
 //!
@@ -43,6 +44,7 @@ mod commit;
 pub mod copy;
 mod history;
 mod keys;
+pub mod newer;
 pub mod outages;
 mod quota;
 mod read;

@@ -20,11 +20,11 @@ use leasehold_metastorage::store::{
 
 use crate::catalog::limits::FixedLimits;
 use crate::catalog::record::ClusterKind;
-use crate::json::to_json;
+use crate::json::{from_json_without_loss, to_json};
 use crate::outages::{Outage, OutageProgress, OutageRecord, OutageWrite, StoredOutages};
 use crate::records::checksum::with_checksum;
 use crate::records::cluster::read_catalog;
-use crate::records::keys::{RecordError, checked};
+use crate::records::keys::{RecordError, checked, unknown_length};
 use crate::records::read::ReadError;
 use crate::records::request::StoreReply;
 
@@ -85,26 +85,42 @@ fn encode(record: &OutageRecord) -> Bytes {
 /// Decodes a stored outage record. If `with_groups` is false, its set of partitions is left empty,
 /// which is much faster.
 fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError> {
-    let content = checked("outage", entry)?;
-    let decode = || {
-        let mut reader = Reader::new(content);
-        let length = reader.count("document length", 0..=i64::MAX, 1)?;
-        let offset = reader.offset();
-        let mut record: OutageRecord = serde_json::from_slice(reader.take(length, "document")?)
-            .map_err(|error| invalid(offset, "document", error.to_string()))?;
-        let times = record.timeline.iter().map(|step| step.time);
-        if times
-            .chain([record.outage.from])
-            .any(|time| time.millis() > MAX_PHYSICAL)
-        {
-            return Err(invalid(offset, "document", "a time is out of range"));
+    decode_with(entry, with_groups, |json| serde_json::from_slice(json))
+}
+
+/// Like [`decode`], with `parse` for the JSON document.
+fn decode_with(
+    entry: &Entry,
+    with_groups: bool,
+    parse: fn(&[u8]) -> serde_json::Result<OutageRecord>,
+) -> Result<OutageRecord, RecordError> {
+    let revision = entry.mod_revision;
+    let damaged = |error: DecodeError| RecordError::invalid("outage", revision, error);
+    let mut reader = Reader::new(checked("outage", entry)?);
+    let length = reader
+        .count("document length", 0..=i64::MAX, 1)
+        .map_err(damaged)?;
+    let document = reader.take(length, "document").map_err(damaged)?;
+    let mut record = parse(document).map_err(|error| {
+        // Well-formed JSON that does not fit can have a cause or a step of a newer release.
+        if error.is_data() {
+            RecordError::unsupported("outage", revision, error)
+        } else {
+            RecordError::invalid("outage", revision, error)
         }
-        if with_groups {
-            record.groups = Arc::new(decode_groups(&mut reader)?);
-        }
-        Ok(record)
-    };
-    decode().map_err(|error| RecordError::invalid("outage", entry.mod_revision, error))
+    })?;
+    let times = record.timeline.iter().map(|step| step.time);
+    if times
+        .chain([record.outage.from])
+        .any(|time| time.millis() > MAX_PHYSICAL)
+    {
+        let reason = "a time is out of range";
+        return Err(RecordError::invalid("outage", revision, reason));
+    }
+    if with_groups {
+        record.groups = Arc::new(decode_groups(&mut reader).map_err(damaged)?);
+    }
+    Ok(record)
 }
 
 fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
@@ -130,26 +146,24 @@ fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
 }
 
 fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
-    let numbers: Vec<_> = checked("last outage", entry)?
-        .as_chunks()
-        .0
-        .iter()
-        .copied()
-        .map(u64::from_be_bytes)
-        .collect();
-    match numbers[..] {
-        [number, end, time, ..] if end.max(time) <= MAX_PHYSICAL => Ok(OutageProgress {
-            number,
-            end: ClusterTime::from_millis(end),
-            time: ClusterTime::from_millis(time),
-            version: numbers.get(3).copied().unwrap_or(0),
-        }),
-        _ => Err(RecordError::invalid(
-            "last outage",
-            entry.mod_revision,
-            "expected a number and two times",
-        )),
+    const WHAT: &str = "last outage";
+    let [number, end, time, version] = match checked(WHAT, entry)?.as_chunks() {
+        (&[number, end, time, version], []) => [number, end, time, version],
+        // An earlier release has stored no version.
+        (&[number, end, time], []) => [number, end, time, [0; 8]],
+        _ => return Err(unknown_length(WHAT, entry)),
     }
+    .map(u64::from_be_bytes);
+    if end.max(time) > MAX_PHYSICAL {
+        let reason = "a time is out of range";
+        return Err(RecordError::invalid(WHAT, entry.mod_revision, reason));
+    }
+    Ok(OutageProgress {
+        number,
+        end: ClusterTime::from_millis(end),
+        time: ClusterTime::from_millis(time),
+        version,
+    })
 }
 
 /// Checks the value of a key with [`OUTAGE_PREFIX`].
@@ -159,6 +173,16 @@ pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
     } else {
         decode(entry, true).map(drop)
     }
+}
+
+/// Checks that a driver can store the value of a key with [`OUTAGE_PREFIX`] again without losing a
+/// part of it.
+pub(super) fn check_replaceable(entry: &Entry) -> Result<(), RecordError> {
+    if *entry.key == *LAST_KEY {
+        return decode_progress(entry).map(drop);
+    }
+    let parse = |json: &[u8]| from_json_without_loss(json, &["is_preview"]);
+    decode_with(entry, false, parse).map(drop)
 }
 
 fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> Vec<Op> {
@@ -460,7 +484,7 @@ pub struct OutageList {
 /// May block.
 ///
 /// # Errors
-/// If the store can't be read. Damaged outages are left out.
+/// If the store can't be read, or an outage is of a newer release. Damaged outages are left out.
 pub fn list(
     store: &dyn Metastorage,
     filter: &OutageFilter,
@@ -474,14 +498,15 @@ pub fn list(
         found.insert(record.outage.number, outage);
     };
     let with_groups = filter.group.is_some();
+    let read = |entry: &Entry| RecordError::skip_lost(decode(entry, with_groups)).transpose();
     for entry in store.range(&Range::prefix(OPEN_PREFIX))? {
-        decode(&entry, with_groups).iter().for_each(&mut add);
+        read(&entry)?.iter().for_each(&mut add);
     }
     for record in unstored.iter() {
         add(record);
     }
     scan_ended::<ReadError>(store, |entry| {
-        decode(entry, with_groups).iter().for_each(&mut add);
+        read(entry)?.iter().for_each(&mut add);
         Ok(())
     })?;
     let last = found.keys().next_back().copied().unwrap_or(0);

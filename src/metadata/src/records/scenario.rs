@@ -7,8 +7,9 @@ use leasehold_metastorage::store::{Entry, Metastorage, Op, Reason, ReasonKind, S
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::records::checksum::{with_checksum, without_checksum};
-use crate::records::keys::RecordError;
+use crate::json::from_json_without_loss;
+use crate::records::checksum::with_checksum;
+use crate::records::keys::{RecordError, checked};
 use crate::records::read::ReadError;
 
 /// Prefix of the keys of the scenario.
@@ -32,7 +33,7 @@ pub fn put(key: &[u8], value: &impl Serialize) -> Result<Op, StoreError> {
 /// Reads one of the keys of the scenario. Returns `None` if it is missing. May block.
 ///
 /// # Errors
-/// If the store fails, or the value is damaged or of another build.
+/// If the store fails, or the value is damaged or of a newer release.
 pub fn read<T: DeserializeOwned>(
     store: &dyn Metastorage,
     key: &[u8],
@@ -42,8 +43,7 @@ pub fn read<T: DeserializeOwned>(
 }
 
 /// Decodes the value of one of the keys of the scenario.
-pub(super) fn decode<T: DeserializeOwned>(entry: &Entry) -> Result<T, RecordError> {
-    let invalid = |reason: &str| RecordError::invalid("scenario", entry.mod_revision, reason);
-    let json = without_checksum(&entry.value).ok_or_else(|| invalid("its checksum is wrong"))?;
-    serde_json::from_slice(json).map_err(|error| invalid(&error.to_string()))
+fn decode<T: DeserializeOwned>(entry: &Entry) -> Result<T, RecordError> {
+    from_json_without_loss(checked("scenario", entry)?, &[])
+        .map_err(|error| RecordError::unsupported("scenario", entry.mod_revision, error))
 }

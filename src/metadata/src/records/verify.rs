@@ -13,20 +13,20 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use serde::Serialize;
-use serde::de::IgnoredAny;
 
 use crate::catalog::Catalog;
+use crate::catalog::error::UnreadableRecord;
 use crate::records::cluster::RECORD_KEY;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
-    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, find_damage,
-    is_batch_key,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, WAITS_KEY, checked, decode_done,
+    find_damage, is_batch_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
-use crate::records::scenario::{self, SCENARIO_PREFIX};
-use crate::records::sizes::{DELTA_FORMAT, SizeRecord, decode_bucket, for_each_entry, pack};
+use crate::records::scenario::SCENARIO_PREFIX;
+use crate::records::sizes::{DELTA_FORMAT, SizeRecord, StoredBucket, for_each_entry, pack};
 
 /// Maximum number of findings in a report. Further ones are only counted.
 const MAX_LISTED_FINDINGS: usize = 1_000;
@@ -71,14 +71,16 @@ pub struct Finding {
 /// between successive accepted leases of a group. May block.
 ///
 /// # Errors
-/// If the store can't be read for another reason than damage.
-pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyReport, StoreError> {
+/// If the store can't be read for another reason than damage, or has a value of a newer release.
+/// Only that release can say whether such a store is damaged.
+pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyReport, ReadError> {
     let mut verifier = Verifier {
         store,
         history_checker: HistoryChecker::new(max_skew),
         done_known_from: 0,
         state: None,
         sized: None,
+        newer: None,
         report: VerifyReport {
             revision: store.revision()?,
             compacted: store.compacted_revision()?,
@@ -89,7 +91,10 @@ pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyRepor
     verifier.check_history()?;
     verifier.check_latest()?;
     verifier.check_sizes(compacted_batches)?;
-    Ok(verifier.report)
+    match verifier.newer {
+        Some(error) => Err(error.into()),
+        None => Ok(verifier.report),
+    }
 }
 
 struct Verifier<'a> {
@@ -102,6 +107,8 @@ struct Verifier<'a> {
     state: Option<StoredState>,
     /// The last batch whose naive size was computed, and that size. A renewal does not change it.
     sized: Option<(LeaseBatch, usize)>,
+    /// The error of the first value that a newer release has written.
+    newer: Option<RecordError>,
     report: VerifyReport,
 }
 
@@ -266,23 +273,27 @@ impl Verifier<'_> {
             if key.starts_with(OUTAGE_PREFIX)
                 && let Err(error) = outages::check(entry)
             {
-                self.add_finding(revision, Some(key), error.to_string());
+                self.add_error(entry, &error);
             }
             if key.starts_with(SCENARIO_PREFIX)
-                && let Err(error) = scenario::decode::<IgnoredAny>(entry)
+                && let Err(error) = checked("scenario", entry)
             {
-                self.add_finding(revision, Some(key), error.to_string());
+                self.add_error(entry, &error);
             }
             if key == RECORD_KEY
-                && let Err(reason) = Catalog::decode(entry.value.clone())
+                && let Err(error) = Catalog::decode(entry.value.clone())
             {
-                self.add_invalid(
-                    entry,
-                    RecordError::invalid("cluster record", entry.mod_revision, reason).to_string(),
-                );
+                let error = match error {
+                    UnreadableRecord::Damaged => {
+                        let reason = "its checksum is missing or wrong";
+                        RecordError::invalid("cluster record", entry.mod_revision, reason)
+                    }
+                    newer => newer.into(),
+                };
+                self.add_error(entry, &error);
             }
             if let Some(error) = find_damage(entry) {
-                self.add_finding(revision, Some(key), error.to_string());
+                self.add_error(entry, &error);
             }
             if key == DONE_KEY {
                 inject!(VerifyIgnoresDone, return None);
@@ -297,7 +308,7 @@ impl Verifier<'_> {
             Err(error) => {
                 // The leases are unknown until the next snapshot.
                 self.state = None;
-                self.add_finding(revision, Some(key), error.to_string());
+                self.add_error(entry, &error);
             }
         }
         let batch = self.state.as_ref()?.delta_log.batch().clone();
@@ -383,6 +394,9 @@ impl Verifier<'_> {
                 self.add_damage(None, None, what.message().to_owned());
             }
             Err(ReadError::Store(error)) => return Err(error),
+            Err(ReadError::Record(error)) if error.is_newer() => {
+                self.newer.get_or_insert(error);
+            }
             Err(error) => self.add_finding(None, None, error.to_string()),
         }
         Ok(())
@@ -394,9 +408,9 @@ impl Verifier<'_> {
         let mut merged_until = None;
         self.check_each(SIZE_BUCKET_PREFIX, |verifier, entry| {
             verifier.report.size_buckets += 1;
-            match decode_bucket(entry) {
-                Ok(sums) => merged_until = merged_until.max(Some(sums.last_time())),
-                Err(error) => verifier.add_invalid(entry, error.to_string()),
+            match StoredBucket::from_entry(entry) {
+                Ok(bucket) => merged_until = merged_until.max(Some(bucket.sums.last_time())),
+                Err(error) => verifier.add_error(entry, &error),
             }
         })?;
         let mut last_revision = 0;
@@ -419,7 +433,7 @@ impl Verifier<'_> {
                         check_next_size_record(verifier, unpacked);
                     }
                 }
-                Err(error) => verifier.add_invalid(entry, error.to_string()),
+                Err(error) => verifier.add_error(entry, &error),
             }
         })?;
         self.check_each(SIZE_PREFIX, check_next_size_record)?;
@@ -463,7 +477,7 @@ impl Verifier<'_> {
     ) {
         let decoded = match SizeRecord::from_entry(entry) {
             Ok(decoded) => decoded,
-            Err(error) => return self.add_invalid(entry, error.to_string()),
+            Err(error) => return self.add_error(entry, &error),
         };
         if Some(decoded.time) < merged_until {
             let what = "the size record is older than merged ones, so it may count twice";
@@ -475,6 +489,15 @@ impl Verifier<'_> {
                  revision"
             );
             self.add_invalid(entry, what);
+        }
+    }
+
+    /// Adds the error of a value that can't be decoded.
+    fn add_error(&mut self, entry: &Entry, error: &RecordError) {
+        if error.is_newer() {
+            self.newer.get_or_insert_with(|| error.clone());
+        } else {
+            self.add_invalid(entry, error.to_string());
         }
     }
 

@@ -45,10 +45,13 @@ pub enum StartError {
     Refused(#[from] Refusal),
     /// Stored data can't be read. It is not overwritten.
     #[error("{0}; nothing was changed. For details run `leasehold verify`")]
-    Record(#[from] RecordError),
+    Record(RecordError),
+    /// A newer release has written stored data that the start would have to replace.
+    #[error("{0}\nUse the release that has written this data. Nothing was changed.")]
+    Newer(String),
     /// The stored scenario of a simulation can't be read, for this reason.
     #[error(
-        "the stored scenario is damaged or of another build ({0})\n\
+        "the stored scenario is damaged ({0})\n\
          To continue the cluster without it, add --end-operations."
     )]
     DamagedScenario(String),
@@ -111,11 +114,21 @@ pub enum Refusal {
     Prefix(PrefixError),
 }
 
+impl From<RecordError> for StartError {
+    fn from(error: RecordError) -> Self {
+        if error.is_newer() {
+            Self::Newer(error.to_string())
+        } else {
+            Self::Record(error)
+        }
+    }
+}
+
 impl From<ReadError> for StartError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Store(error) => Self::Store(error),
-            ReadError::Record(error) => Self::Record(error),
+            ReadError::Record(error) => error.into(),
         }
     }
 }

@@ -10,10 +10,11 @@ use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
+use semver::Version;
 
 use crate::catalog::Catalog;
 use crate::catalog::duration::duration_text;
-use crate::catalog::error::SettingError;
+use crate::catalog::error::{SettingError, UnreadableRecord};
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
 use crate::catalog::settings::StoredSettings;
@@ -21,6 +22,7 @@ use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, Surroundings,
 use crate::records::capacity::check_capacity;
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::copy::{check_not_nested, confirm_not_nested};
+use crate::records::newer::check_not_newer;
 use crate::records::request::StoreReply;
 use crate::records::retention::expired_revision;
 use crate::records::{self, ReadError, RecordError, StoredState, outages, sizes};
@@ -32,6 +34,10 @@ use crate::start::resize::resize;
 /// before it changes a shared store, so that it does not act on a record that is about to be
 /// repaired.
 pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
+
+/// The first release that keeps size records of both versions. Each earlier one knows only one
+/// version, and deletes the other as damaged, so it must not use a store that has both.
+const KEEPS_ALL_SIZE_RECORDS: Version = Version::new(0, 2, 0);
 
 /// The warning for an operator who raises the lease interval or the maximum skew. If an older copy
 /// of the store is put back, a driver can't see that, and would not wait long enough for the longer
@@ -113,6 +119,7 @@ impl Start {
             check_not_nested(store)?;
         }
         let leases = StoredLeases::read(store)?;
+        check_not_newer(store)?;
         // The cluster must continue after every stored time, and an outage can be stored long after
         // the last batch.
         let outage_time = HybridTimestamp::from_time(outages::read_stored(store)?.progress.time);
@@ -120,11 +127,6 @@ impl Start {
             Some(time) => time.max(outage_time).time() + MILLISECOND,
             None => environment.wall_clock().to_cluster_time().floor_millis(),
         };
-        // Refuse a store whose size records an earlier build has written. A driver can't decode
-        // them, and would drop them when it merges old size records.
-        if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time) {
-            return Err(error.into());
-        }
 
         let mut notes = Vec::new();
         let stored_settings;
@@ -163,6 +165,9 @@ impl Start {
         }
         notes.extend(settings.check_effects(&config)?);
         set_kind(&mut record, kind, &config);
+        if sizes::ends_with_earlier_version(store, time)? {
+            record.needs = record.needs.max(Some(KEEPS_ALL_SIZE_RECORDS));
+        }
         check_capacity(
             store,
             replaced.catalog.as_ref(),
@@ -319,10 +324,12 @@ fn change_record(
     }
     record.keep_replaced_timings(&before.cluster_settings(), &after.cluster_settings());
     let old = &record.settings;
-    record.settings = StoredSettings {
+    let mut new = StoredSettings {
         lowest_max_skew: old.lowest_max_skew.min(after.timings.max_skew),
         ..stored::to_stored(&after, settings, |name| old.assumed.contains_key(name))
     };
+    stored::keep_unknown(old, &mut new);
+    record.settings = new;
     for change in stored::describe_changes(stored_settings, settings)? {
         notes.push(format!("changing {change}"));
     }
@@ -418,12 +425,13 @@ impl StoredRecord {
     /// Reads the cluster record, and treats one with a wrong checksum as lost, so that the start
     /// can replace it.
     pub(super) fn read_if_intact(store: &dyn Metastorage) -> Result<Self, StartError> {
-        match store.get(RECORD_KEY, None)?.map(|entry| entry.value) {
-            Some(value) if !ClusterRecord::is_intact(&value) => Ok(Self {
-                value: Some(value),
+        let value = store.get(RECORD_KEY, None)?.map(|entry| entry.value);
+        match Self::decode(value.clone()) {
+            Err(StartError::Record(RecordError::Cluster(UnreadableRecord::Damaged))) => Ok(Self {
+                value,
                 catalog: None,
             }),
-            value => Self::decode(value),
+            stored => stored,
         }
     }
 

@@ -5,8 +5,10 @@
 mod capacity;
 mod driver_start;
 mod init;
+mod newer;
 mod outages;
 mod restore;
 mod settings;
 mod sizes;
+mod stored_bytes;
 mod support;

@@ -10,7 +10,7 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
     self, BucketWidth, DamagedRange, FormatFigures, MERGED_BUCKET, ReportError, SizeReport,
-    SizeSummary, SizeSums,
+    SizeSummary, SizeSums, StoredBucket,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
@@ -22,7 +22,7 @@ use proptest::prelude::*;
 
 /// The time of the first batch in the tests. It is midnight, so that intervals of any round width
 /// begin there.
-const START: ClusterTime = ClusterTime::from_millis(1_773_964_800_000);
+pub const START: ClusterTime = ClusterTime::from_millis(1_773_964_800_000);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -41,7 +41,7 @@ fn size_record(
     SizeRecord::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
 }
 
-fn renewal(time: ClusterTime) -> SizeRecord {
+pub fn renewal(time: ClusterTime) -> SizeRecord {
     let cause = WriteCause {
         renewal: true,
         ..WriteCause::default()
@@ -67,18 +67,18 @@ fn store_of(size_records: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
 
 /// A store with the size records of `count` renewals, the first at [`START`] and then one after
 /// each `interval`.
-fn renewals(count: u32, interval: Duration) -> MemoryStore {
+pub fn renewals(count: u32, interval: Duration) -> MemoryStore {
     store_of((0..count).map(|index| renewal(START + index * interval)))
 }
 
 /// Replaces the size records before a time by their sums. That takes two requests: the first packs
 /// the size records, and the second merges these packs.
-fn merge(store: &MemoryStore, before: ClusterTime) {
+pub fn merge(store: &MemoryStore, before: ClusterTime) {
     pack_and_merge(store, before, before);
     pack_and_merge(store, before, before);
 }
 
-fn pack_and_merge(store: &MemoryStore, pack_before: ClusterTime, merge_before: ClusterTime) {
+pub fn pack_and_merge(store: &MemoryStore, pack_before: ClusterTime, merge_before: ClusterTime) {
     let request = StoreRequest::MergeSizes {
         limits: Box::default(),
         epoch: Default::default(),
@@ -151,7 +151,8 @@ proptest! {
     ) {
         let mut sums = SizeSums::default();
         for size_records in size_records.chunks(part) {
-            sums.append(&SizeSums::decode(&SizeSums::of(size_records).encode()).unwrap());
+            let value = StoredBucket::from(SizeSums::of(size_records)).encode();
+            sums.append(&StoredBucket::decode(&value).unwrap().sums);
         }
         prop_assert_eq!(&sums, &SizeSums::of(&size_records));
 
@@ -259,7 +260,10 @@ fn stored_row_has_known_bytes() {
     // Three keys, the size record, the heartbeat, and the added bytes.
     assert_eq!(written.bookkeeping_bytes, 11 + 22 + 10 + 43 + 12 + 88);
     assert_eq!(written.stored_bytes, 300 + written.bookkeeping_bytes);
-    assert!(!written.formats.compact.is_estimate && written.formats.columnar.is_estimate);
+    assert!(
+        !written.formats[Format::Compact].is_estimate
+            && written.formats[Format::Columnar].is_estimate
+    );
 }
 
 #[test]
@@ -277,8 +281,11 @@ fn slow_sample_changes_no_time_before_or_after_it_is_merged() {
         size_record
     }));
     let before = report(&store, MERGED_BUCKET);
-    assert_eq!(before.summary.formats.naive.encode_us, Some(3.0));
-    assert_eq!(before.buckets[0].formats.compact.decode_us, Some(3.0));
+    assert_eq!(before.summary.formats[Format::Naive].encode_us, Some(3.0));
+    assert_eq!(
+        before.buckets[0].formats[Format::Compact].decode_us,
+        Some(3.0)
+    );
     merge(&store, START + HOUR);
     let after = report(&store, MERGED_BUCKET);
     assert_eq!(after.merged.unwrap().batches, 5);
@@ -485,26 +492,16 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     put(
         &store,
         &size_key(ts(START + 15 * MINUTE)),
-        with_checksum(&[4, 0, 9]),
+        with_checksum(&[4, 0, 0]),
     );
     store.compact(store.revision().unwrap()).unwrap();
 
     let findings = format!("{:?}", verify(&store, DEFAULT_MAX_SKEW).unwrap().damage);
-    for expected in [
-        "the key has another time",
-        "may count twice",
-        "unknown code 9",
-    ] {
+    for expected in ["the key has another time", "may count twice", "leases"] {
         assert!(findings.contains(expected), "{findings}");
     }
     let read = || SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(1));
     assert_eq!(read().unwrap().summary.rows, 30);
-    put(
-        &store,
-        &size_key(ts(START + 15 * MINUTE)),
-        with_checksum(&[2, 0, 0]),
-    );
-    assert!(read().unwrap_err().to_string().contains("an earlier build"));
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).summary.rows, 30);
 }

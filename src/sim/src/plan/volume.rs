@@ -354,8 +354,8 @@ fn typical_size_record(
     // A size record also says how large the batch would be in other formats. Rough guesses are
     // enough here, because only their number of digits affects the length of the size record.
     let mut formats = ComparedFormats::default();
-    formats.compact.bytes = Some(naive_bytes / 25);
-    formats.columnar.bytes = Some(naive_bytes / 500);
+    formats[Format::Compact].bytes = Some(naive_bytes / 25);
+    formats[Format::Columnar].bytes = Some(naive_bytes / 500);
     size_record.set_formats(formats);
     size_record
 }

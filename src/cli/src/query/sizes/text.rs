@@ -64,9 +64,13 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) 
         .only_if(wide)
         .right("stored", |row| size(row.stored_bytes))
         .right("naive", |row| size(row.naive_bytes))
-        .right("compact", |row| marked_size(row.formats.compact, 1.0))
+        .right("compact", |row| {
+            marked_size(row.formats[Format::Compact], 1.0)
+        })
         .only_if(wide)
-        .right("columnar", |row| marked_size(row.formats.columnar, 1.0))
+        .right("columnar", |row| {
+            marked_size(row.formats[Format::Columnar], 1.0)
+        })
         .only_if(wide)
         .write(out)
 }
@@ -96,10 +100,12 @@ pub(super) fn write_buckets(
         .right("leases", |bucket| count(bucket.leases))
         .right("stored", |bucket| size(bucket.stored_bytes))
         .right("naive", |bucket| size(bucket.naive_bytes))
-        .right("compact", |bucket| marked_size(bucket.formats.compact, 1.0))
+        .right("compact", |bucket| {
+            marked_size(bucket.formats[Format::Compact], 1.0)
+        })
         .only_if(wide)
         .right("columnar", |bucket| {
-            marked_size(bucket.formats.columnar, 1.0)
+            marked_size(bucket.formats[Format::Columnar], 1.0)
         })
         .only_if(wide)
         .right("largest record", |bucket| size(bucket.largest_bytes))
@@ -197,7 +203,7 @@ pub(super) fn write_result(
         summary.naive_bytes_per_day.unwrap_or(0.0) / summary.naive_bytes.max(1) as f64;
     let dash = || "-".to_owned();
     let mut rows = Vec::new();
-    for (format, figures) in Format::COMPARED.into_iter().zip(summary.formats.to_array()) {
+    for (format, &figures) in summary.formats.iter() {
         let latest = latest.and_then(|latest| *latest.bytes.get(format.name())?);
         rows.push(FormatRow {
             name: format.name(),

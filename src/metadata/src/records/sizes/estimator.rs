@@ -13,6 +13,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 
 use crate::catalog::tables::MAX_GROUPS;
+use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::formats::{ComparedFormats, scale};
 
 /// A sample is used until changes or ageing may have moved a size by this much.
@@ -51,15 +52,13 @@ impl SizeEstimator {
         self.sample.take_if(|sample| sample.is_outdated(batch));
         let sample = self.sample.get_or_insert_with(|| SizeSample::of(batch));
         let mut formats = ComparedFormats::default();
-        for (figures, bytes) in [
-            (&mut formats.compact, sample.compact_bytes),
-            (&mut formats.columnar, sample.columnar_bytes),
-        ] {
+        for (format, bytes) in sample.bytes.iter() {
+            let figures = &mut formats[format];
             figures.bytes = bytes.map(|bytes| {
                 // Batches without leases all have the same size.
                 scale(bytes, batch.len() as u64, sample.leases).unwrap_or(bytes)
             });
-            figures.is_estimate = true;
+            figures.is_estimate = figures.bytes.is_some();
         }
         formats
     }
@@ -74,8 +73,8 @@ impl SizeEstimator {
 /// The real sizes of one batch.
 #[derive(Debug)]
 struct SizeSample {
-    compact_bytes: Option<u64>,
-    columnar_bytes: Option<u64>,
+    /// `None` for a format that can't store the batch, and for `naive`, which needs no estimate.
+    bytes: ByFormat<Option<u64>>,
     leases: u64,
     own_expirations: u64,
     /// The sample is outdated when renewals have moved the common expiration (the one that all
@@ -90,17 +89,15 @@ impl SizeSample {
         // After deltas, the batch's dictionary of nodes can have entries that no lease uses. A
         // snapshot would leave them out.
         let whole = batch.clone().normalized();
-        let size = |format| Some(codec::encode(format, &whole).ok()?.len() as u64);
-        // `compact` has a byte for each missing partition, so a single lease can take hundreds of
-        // megabytes.
-        let compact_bytes = if count_gaps(batch) as u64 > MAX_GROUPS {
-            None
-        } else {
-            size(Format::Compact)
+        let size = |format| match format {
+            Format::Naive => None,
+            // `compact` has a byte for each missing partition, so a single lease can take hundreds
+            // of megabytes.
+            Format::Compact if count_gaps(batch) as u64 > MAX_GROUPS => None,
+            _ => Some(codec::encode(format, &whole).ok()?.len() as u64),
         };
         Self {
-            compact_bytes,
-            columnar_bytes: size(Format::Columnar),
+            bytes: ByFormat::from_fn(size),
             leases: batch.len() as u64,
             own_expirations: count_own_expirations(batch),
             aged_at: aged_at(batch),
@@ -116,9 +113,10 @@ impl SizeSample {
             0 => 0,
             changes => BYTES_PER_COLUMN + changes * BYTES_PER_CHANGE,
         };
-        let has_changed = [self.compact_bytes, self.columnar_bytes]
-            .into_iter()
-            .flatten()
+        let has_changed = self
+            .bytes
+            .iter()
+            .filter_map(|(_, bytes)| *bytes)
             .any(|bytes| drift_bytes * 100 > bytes * MAX_DRIFT_PERCENT);
         has_changed || batch.common_expiration().time() >= self.aged_at
     }
@@ -162,10 +160,8 @@ mod tests {
     /// Estimates the next batch, and compares the result with the real sizes.
     fn assert_is_near(estimator: &mut SizeEstimator, batch: &LeaseBatch, changed: u32) {
         let formats = estimator.estimate(batch, changed);
-        for (format, figures) in [
-            (Format::Compact, formats.compact),
-            (Format::Columnar, formats.columnar),
-        ] {
+        for format in [Format::Compact, Format::Columnar] {
+            let figures = formats[format];
             let real = codec::encode(format, &batch.clone().normalized())
                 .unwrap()
                 .len();

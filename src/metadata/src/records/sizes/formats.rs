@@ -3,19 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::samples::TimeSamples;
 
-/// The sizes and times of one or more batches, if each were encoded whole in each of three formats.
-#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct ComparedFormats {
-    /// The format `naive`. Its size is never an estimate.
-    pub naive: FormatFigures,
-    /// The format `compact`.
-    pub compact: FormatFigures,
-    /// The format `columnar`.
-    pub columnar: FormatFigures,
-}
+/// The sizes and times of one or more batches, if each were encoded whole in each format.
+pub type ComparedFormats = ByFormat<FormatFigures>;
 
 /// The size and the times of one or more whole batches in one format.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -36,35 +28,35 @@ pub struct FormatFigures {
 }
 
 impl ComparedFormats {
-    /// The figures in the order of [`Format::COMPARED`](leasehold_format::codec::Format::COMPARED).
-    pub const fn to_array(self) -> [FormatFigures; 3] {
-        [self.naive, self.compact, self.columnar]
-    }
-
     /// Whether the time to encode was measured for any format.
     pub fn has_times(&self) -> bool {
-        self.to_array()
-            .iter()
-            .any(|figures| figures.encode_us.is_some())
+        self.iter().any(|(_, figures)| figures.encode_us.is_some())
     }
 
     /// Copies the encoding and decoding times from `sample`, and leaves the sizes unchanged.
     pub fn set_times(&mut self, sample: Self) {
-        let own = [&mut self.naive, &mut self.compact, &mut self.columnar];
-        for (figures, sampled) in own.into_iter().zip(sample.to_array()) {
-            figures.encode_us = sampled.encode_us;
-            figures.decode_us = sampled.decode_us;
+        for (format, figures) in self.iter_mut() {
+            figures.encode_us = sample[format].encode_us;
+            figures.decode_us = sample[format].decode_us;
         }
     }
 }
 
-impl From<[FormatFigures; 3]> for ComparedFormats {
-    fn from([naive, compact, columnar]: [FormatFigures; 3]) -> Self {
-        Self {
-            naive,
-            compact,
-            columnar,
-        }
+#[cfg(feature = "schemars")]
+impl schemars::JsonSchema for ComparedFormats {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "ComparedFormats".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let properties = ByFormat::from_fn(|_| generator.subschema_for::<FormatFigures>());
+        let names: Vec<_> = properties.iter().map(|(format, _)| format.name()).collect();
+        schemars::json_schema!({
+            "description": "The sizes and times of one or more batches, if each were encoded whole in each format. The size in `naive` is never an estimate.",
+            "type": "object",
+            "properties": properties,
+            "required": names,
+        })
     }
 }
 
@@ -77,6 +69,8 @@ pub(super) fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64
 /// The sums of the [`FormatFigures`] of size records, for one format.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct FormatSums {
+    /// Number of batches that were stored whole in this format.
+    pub stored_whole: u64,
     /// The sum of the sizes that are known or estimated.
     pub bytes: u64,
     /// The size in the naive format of the batches that have no size in this format.
@@ -91,6 +85,7 @@ impl FormatSums {
     /// The sums of one batch, which has `naive_bytes` in the naive format.
     pub(super) fn of(figures: FormatFigures, naive_bytes: u64) -> Self {
         Self {
+            stored_whole: 0,
             bytes: figures.bytes.unwrap_or(0),
             unknown_naive_bytes: if figures.bytes.is_some() {
                 0
@@ -103,6 +98,7 @@ impl FormatSums {
     }
 
     pub(super) fn append(&mut self, later: &Self) {
+        self.stored_whole = self.stored_whole.saturating_add(later.stored_whole);
         self.bytes = self.bytes.saturating_add(later.bytes);
         self.unknown_naive_bytes = self
             .unknown_naive_bytes

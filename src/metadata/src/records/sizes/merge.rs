@@ -4,57 +4,28 @@
 //! *Packing* puts the size records of 10 minutes into one value, without loss. *Merging* later
 //! replaces such packs by a *bucket*, which has only the sums of these 10 minutes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
-use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
+use leasehold_metastorage::store::{
+    Condition, Entry, Metastorage, Op, Revision, StoreError, Transaction,
+};
 
 use crate::catalog::limits::FixedLimits;
 use crate::records::checksum::with_checksum;
 use crate::records::keys::{
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, checked, size_bucket_key,
-    size_pack_key, time_in_key, time_range,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_bucket_key, size_pack_key,
+    time_in_key, time_range,
 };
+use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket, bucket_start};
 use crate::records::sizes::pack::{self, PackedSizeRecord};
-use crate::records::sizes::row::{SizeRecord, check_not_earlier};
-use crate::records::sizes::sums::{BUCKET_TAG, SizeSums};
-
-/// The time span of a stored bucket, the value that has the sums of old size records. Buckets begin
-/// at multiples of this time.
-pub const MERGED_BUCKET: Duration = Duration::from_secs(10 * 60);
+use crate::records::sizes::row::SizeRecord;
+use crate::records::sizes::sums::SizeSums;
 
 /// How far back [`last_key_time`] searches.
 const RECENT: Duration = MERGED_BUCKET.saturating_mul(6);
-
-/// Rounds a time down to the start of its 10 minutes, for which old size records are stored
-/// together.
-pub(super) fn bucket_start(time: ClusterTime) -> ClusterTime {
-    time.floor_to(MERGED_BUCKET)
-}
-
-/// Decodes a stored bucket, which has the sums of the old size records of 10 minutes. Fails also if
-/// the times in the sums are outside the 10 minutes of the key.
-pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
-    let invalid = |reason: &dyn ToString| {
-        RecordError::invalid(
-            "merged size records",
-            entry.mod_revision,
-            reason.to_string(),
-        )
-    };
-    let value = checked("merged size records", entry)?;
-    check_not_earlier("merged size records", entry, BUCKET_TAG)?;
-    let sums = SizeSums::decode(value).map_err(|error| invalid(&error))?;
-    let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
-    let is_inside = |time| Some(bucket_start(time)) == start;
-    if sums.batches == 0 || (is_inside(sums.first.time) && is_inside(sums.last.time)) {
-        Ok(sums)
-    } else {
-        Err(invalid(&"the key has another time"))
-    }
-}
 
 /// Returns the transaction that puts the oldest size records into packs, and replaces the oldest
 /// packs by their sums (buckets). Returns `None` if nothing is due. May block.
@@ -64,8 +35,11 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
 /// are merged.
 ///
 /// The transaction fails if the oldest size record or pack is gone, so repeated or concurrent
-/// merges count nothing twice. Values that can't be decoded are dropped, because they must not keep
+/// merges count nothing twice. Damaged values are dropped, because they must not keep
 /// later ones from being merged. Their bucket is then marked as incomplete.
+///
+/// Merging stops at a version or a field of a newer release, because the sums would lose it. That
+/// pack and all later ones stay as they are, until the newer release returns.
 pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
     pack_before: ClusterTime,
@@ -149,52 +123,84 @@ fn merge_packs(
             .conditions
             .push(Condition::Value(first.key.clone(), first.value.clone()));
     }
-    let mut buckets = BTreeMap::<ClusterTime, SizeSums>::new();
-    let mut add = |time: Option<ClusterTime>, sums: SizeSums| {
-        if let Some(time) = time {
-            buckets.entry(bucket_start(time)).or_default().append(&sums);
-        }
-    };
+    let mut buckets = BTreeMap::new();
     for pack in packs {
-        match pack::unpack(&pack) {
-            Ok(entries) => {
-                for entry in entries {
-                    let sums = match SizeRecord::from_entry(&entry) {
-                        Ok(size_record) => SizeSums::from(&size_record),
-                        Err(_) => SizeSums::of_damaged(),
-                    };
-                    add(time_in_key(SIZE_PREFIX, &entry.key), sums);
-                }
-            }
-            Err(_) => add(
-                time_in_key(SIZE_PACK_PREFIX, &pack.key),
-                SizeSums::of_damaged(),
-            ),
+        if let Some(start) = time_in_key(SIZE_PACK_PREFIX, &pack.key).map(bucket_start) {
+            let Some(later) = sums_of_pack(&pack, start) else {
+                break;
+            };
+            let bucket = match buckets.entry(start) {
+                btree_map::Entry::Occupied(bucket) => bucket.into_mut(),
+                btree_map::Entry::Vacant(place) => match GrowingBucket::read(store, start)? {
+                    Some(bucket) => place.insert(bucket),
+                    None => break,
+                },
+            };
+            bucket.sums.append(&later);
         }
         transaction.success.push(Op::Delete(pack.key));
     }
-    for (start, size_records) in buckets {
+    for (start, bucket) in buckets {
         let key = size_bucket_key(start);
-        let stored = store.get(&key, None)?;
-        let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
-        let mut sums = match stored {
-            Some(entry) => decode_bucket(&entry).unwrap_or_else(|_| SizeSums::of_damaged()),
-            None => SizeSums::default(),
-        };
-        inject!(MergeOverwritesBucket, sums = SizeSums::default());
-        sums.append(&size_records);
+        let value = with_checksum(&StoredBucket::from(bucket.sums).encode());
         transaction
             .conditions
-            .push(Condition::ModRevision(key.clone(), revision));
-        transaction
-            .success
-            .push(Op::Put(key, with_checksum(&sums.encode()).into()));
+            .push(Condition::ModRevision(key.clone(), bucket.revision));
+        transaction.success.push(Op::Put(key, value.into()));
     }
     Ok(())
 }
 
+/// Sums up a pack of the 10 minutes from `start`. Returns `None` if the sums would lose something
+/// that a newer release has written.
+fn sums_of_pack(pack: &Entry, start: ClusterTime) -> Option<SizeSums> {
+    let entries = match pack::unpack(pack) {
+        Ok(entries) => entries,
+        Err(error) => return sums_in_place_of(&error),
+    };
+    let mut sums = SizeSums::default();
+    for entry in entries {
+        sums.append(&match SizeRecord::from_entry(&entry) {
+            Ok(size_record) if !size_record.added.is_empty() => return None,
+            Ok(size_record) if bucket_start(size_record.time) != start => SizeSums::of_damaged(),
+            Ok(size_record) => SizeSums::from(&size_record),
+            Err(error) => sums_in_place_of(&error)?,
+        });
+    }
+    Some(sums)
+}
+
+/// The sums that replace a damaged value. `None` for a value of a newer release.
+fn sums_in_place_of(error: &RecordError) -> Option<SizeSums> {
+    error.is_loss().then(SizeSums::of_damaged)
+}
+
+/// A bucket to which a merge adds packs.
+struct GrowingBucket {
+    /// The revision of the stored bucket, or 0 if there is none yet.
+    revision: Revision,
+    sums: SizeSums,
+}
+
+impl GrowingBucket {
+    /// Reads what has been merged so far of the 10 minutes from `start`. Returns `None` if a new
+    /// value would lose something that a newer release has written.
+    fn read(store: &dyn Metastorage, start: ClusterTime) -> Result<Option<Self>, StoreError> {
+        let stored = store.get(&size_bucket_key(start), None)?;
+        let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
+        inject!(MergeOverwritesBucket, let stored = None::<Entry>);
+        let sums = match stored.as_ref().map(StoredBucket::from_entry) {
+            None => Some(SizeSums::default()),
+            Some(Ok(bucket)) => bucket.added.is_empty().then_some(bucket.sums),
+            Some(Err(error)) => sums_in_place_of(&error),
+        };
+        Ok(sums.map(|sums| Self { revision, sums }))
+    }
+}
+
 /// Finds how far packing or merging has come: the time in the last key with `prefix` before
-/// `until`. `None` if there is no such key within [`RECENT`], or if it is a damaged bucket.
+/// `until`. `None` if there is no such key within [`RECENT`], or if it is a bucket that can't be
+/// read.
 fn last_key_time(
     store: &dyn Metastorage,
     prefix: &[u8],
@@ -204,6 +210,7 @@ fn last_key_time(
     range.reverse = true;
     range.limit = Some(1);
     let last = store.range(&range)?.pop();
-    let valid = last.filter(|entry| prefix != SIZE_BUCKET_PREFIX || decode_bucket(entry).is_ok());
+    let valid = last
+        .filter(|entry| prefix != SIZE_BUCKET_PREFIX || StoredBucket::from_entry(entry).is_ok());
     Ok(valid.and_then(|entry| time_in_key(prefix, &entry.key)))
 }

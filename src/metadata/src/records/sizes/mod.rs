@@ -9,17 +9,24 @@
 //! 3. Later the pack is *merged* into a *bucket*, which keeps only the [`SizeSums`] of these 10
 //!    minutes.
 //!
-//! A [`SizeReport`] sums up all three stages for a range of time.
+//! A [`SizeReport`] sums up all three stages for a range of time. `layout.rs` explains how the
+//! stored values can grow.
 //!
 //! The process that executes a write completes the size record with what the driver does not know:
 //! the [`UnrecordedBytes`] of other writes, the [`FormatFigures`] of the formats that are not
 //! stored, and whether the process is still starting.
 
+mod bucket;
+mod bucket_numbers;
+mod by_format;
+mod earlier_buckets;
 mod estimator;
 mod formats;
+mod layout;
 mod merge;
 pub mod pack;
 mod read;
+mod record_layout;
 mod report;
 mod row;
 mod samples;
@@ -27,11 +34,15 @@ mod summary;
 mod sums;
 mod unrecorded;
 
+pub use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket};
+pub use crate::records::sizes::by_format::ByFormat;
 pub use crate::records::sizes::estimator::SizeEstimator;
 pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
-pub use crate::records::sizes::merge::MERGED_BUCKET;
-pub(crate) use crate::records::sizes::merge::{decode_bucket, merge_transaction};
-pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
+pub use crate::records::sizes::layout::LayoutError;
+pub(crate) use crate::records::sizes::merge::merge_transaction;
+pub(crate) use crate::records::sizes::read::{
+    ends_with_earlier_version, for_each_entry, read_last,
+};
 pub use crate::records::sizes::read::{read, read_page};
 pub use crate::records::sizes::report::{
     BucketWidth, DamagedRange, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket,

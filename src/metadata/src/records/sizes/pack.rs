@@ -8,18 +8,17 @@ use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_metastorage::store::{Bytes, Entry, Revision};
 
+use crate::records::checksum::without_checksum;
 use crate::records::keys::{RecordError, SIZE_PREFIX, checked, size_key, timestamp_in_key};
+use crate::records::sizes::layout::LayoutError;
 
 /// First byte of a pack.
-const TAG: u8 = 1;
+const VERSION: u8 = 1;
 
 const MAX_RECORDS_PER_PACK: usize = 2_000;
 
-/// No valid size record has more bytes.
-const MAX_SIZE_RECORD_BYTES: usize = 126;
-
-/// Replaces a damaged size record whose length does not fit into a pack. It has no checksum, so
-/// readers still find the damage.
+/// Replaces a size record whose checksum is wrong, because that can be empty or have any length. It
+/// has no checksum, so readers still find the damage.
 const DAMAGED_SIZE_RECORD: &[u8] = &[0];
 
 /// A size record in a pack.
@@ -29,14 +28,15 @@ pub struct PackedSizeRecord {
     pub time: HybridTimestamp,
     /// The revision that stored the size record and its batch.
     pub revision: Revision,
-    /// The value of the size record, with its checksum. It has 1 to 126 bytes.
+    /// The value of the size record, with its checksum. It is not empty.
     pub value: Bytes,
 }
 
 impl PackedSizeRecord {
-    /// Returns `None` if the key is not that of a size record.
+    /// Returns `None` if the key is not that of a size record. The value is not decoded, so
+    /// packing keeps the versions and fields of newer releases.
     pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
-        let value = if (1..=MAX_SIZE_RECORD_BYTES).contains(&entry.value.len()) {
+        let value = if without_checksum(&entry.value).is_some() {
             entry.value.clone()
         } else {
             DAMAGED_SIZE_RECORD.into()
@@ -61,7 +61,7 @@ impl PackedSizeRecord {
 
 /// Encodes 1 to 2,000 size records, in ascending order of time. The result has no checksum yet.
 pub fn encode(size_records: &[PackedSizeRecord]) -> Vec<u8> {
-    let mut out = vec![TAG];
+    let mut out = vec![VERSION];
     reader::put(&mut out, size_records.len() as i64);
     let mut previous: Option<&PackedSizeRecord> = None;
     for size_record in size_records {
@@ -87,12 +87,12 @@ pub fn encode(size_records: &[PackedSizeRecord]) -> Vec<u8> {
 /// Decodes a pack, without its checksum, into the size records that [`encode`] was given.
 ///
 /// # Errors
-/// If the bytes are not a pack.
-pub fn decode(bytes: &[u8]) -> Result<Vec<PackedSizeRecord>, DecodeError> {
+/// If the bytes are not a pack, or one of a newer release.
+pub fn decode(bytes: &[u8]) -> Result<Vec<PackedSizeRecord>, LayoutError> {
     let mut reader = Reader::new(bytes);
-    match reader.u8("tag")? {
-        TAG => {}
-        tag => return Err(invalid(0, "tag", format!("{tag} instead of {TAG}"))),
+    match reader.u8("version")? {
+        VERSION => {}
+        version => return Err(LayoutError::Unknown("version", version)),
     }
     let count = reader.count("rows", 1..=MAX_RECORDS_PER_PACK as i64, 4)?;
     let mut size_records = Vec::with_capacity(count);
@@ -115,10 +115,7 @@ fn decode_size_record(
         .map_err(|error| invalid(offset, "time", error.to_string()))?;
     let revision = previous.map_or(0, |previous| previous.revision);
     let revision = revision.wrapping_add(reader.varint("revision")? as u64);
-    let value = match (
-        reader.ranged("length", 0..=MAX_SIZE_RECORD_BYTES as i64)?,
-        previous,
-    ) {
+    let value = match (reader.count("length", 0..=i64::MAX, 1)?, previous) {
         (0, Some(previous)) => previous.value.clone(),
         (0, None) => {
             return Err(invalid(
@@ -127,7 +124,7 @@ fn decode_size_record(
                 "the first size record has no value",
             ));
         }
-        (length, _) => reader.take(length as usize, "size record")?.into(),
+        (length, _) => reader.take(length, "size record")?.into(),
     };
     Ok(PackedSizeRecord {
         time,
@@ -140,8 +137,7 @@ fn decode_size_record(
 /// keys and revisions.
 pub(crate) fn unpack(pack: &Entry) -> Result<Vec<Entry>, RecordError> {
     const WHAT: &str = "packed size records";
-    let size_records = decode(checked(WHAT, pack)?)
-        .map_err(|error| RecordError::invalid(WHAT, pack.mod_revision, error))?;
+    let size_records = decode(checked(WHAT, pack)?).map_err(|error| error.in_entry(WHAT, pack))?;
     Ok(size_records
         .into_iter()
         .map(PackedSizeRecord::into_entry)

@@ -9,8 +9,9 @@ use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 
 use crate::records::keys::{RecordError, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range};
 use crate::records::read::ReadError;
-use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start};
+use crate::records::sizes::bucket::{MERGED_BUCKET, bucket_start};
 use crate::records::sizes::pack::unpack;
+use crate::records::sizes::record_layout::EARLIER_VERSION;
 use crate::records::sizes::row::SizeRecord;
 
 /// Number of size records, packs or buckets that are read at once.
@@ -27,7 +28,7 @@ const RECENT: Duration = Duration::from_secs(10 * 60);
 /// `last`, only this number of the newest ones. May block.
 ///
 /// # Errors
-/// If the store can't be read or a size record is of another build. Damaged size records are left
+/// If the store can't be read or a size record is of a newer release. Damaged size records are left
 /// out.
 pub fn read(
     store: &dyn Metastorage,
@@ -35,6 +36,22 @@ pub fn read(
     until: Option<ClusterTime>,
     last: Option<usize>,
 ) -> Result<Vec<SizeRecord>, ReadError> {
+    let entries = read_newest_first(store, since, until, last)?;
+    let size_records = entries
+        .iter()
+        .rev()
+        .map(SizeRecord::from_entry)
+        .filter_map(RecordError::skip_lost);
+    Ok(size_records.collect::<Result<_, _>>()?)
+}
+
+/// Reads the entries that [`read`] decodes.
+fn read_newest_first(
+    store: &dyn Metastorage,
+    since: ClusterTime,
+    until: Option<ClusterTime>,
+    last: Option<usize>,
+) -> Result<Vec<Entry>, ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.reverse = true;
     range.limit = last;
@@ -46,12 +63,27 @@ pub fn read(
     }
     range.limit = last.map(|last| last.saturating_sub(entries.len()));
     entries.extend(read_packed(store, pack_range(since, until), &range)?);
-    let size_records = entries
-        .iter()
-        .rev()
-        .map(SizeRecord::from_entry)
-        .filter_map(RecordError::skip_lost);
-    Ok(size_records.collect::<Result<_, _>>()?)
+    Ok(entries)
+}
+
+/// Whether the newest size record before `until` has the earlier version. May block.
+///
+/// # Errors
+/// If the store can't be read.
+pub(crate) fn ends_with_earlier_version(
+    store: &dyn Metastorage,
+    until: ClusterTime,
+) -> Result<bool, StoreError> {
+    for since in [until - RECENT, ClusterTime::ZERO] {
+        match read_newest_first(store, since, Some(until), Some(1)) {
+            Ok(entries) if entries.is_empty() => {}
+            Ok(entries) => return Ok(entries[0].value.starts_with(&[EARLIER_VERSION])),
+            Err(ReadError::Store(error)) => return Err(error),
+            // The newest size record is in a pack of a newer release.
+            Err(ReadError::Record(_)) => break,
+        }
+    }
+    Ok(false)
 }
 
 /// Reads the newest size record written before `until`. May block.
@@ -140,7 +172,7 @@ fn read_packed(
     store: &dyn Metastorage,
     mut packs: Range,
     size_records: &Range,
-) -> Result<Vec<Entry>, StoreError> {
+) -> Result<Vec<Entry>, ReadError> {
     let limit = size_records.limit.unwrap_or(usize::MAX);
     packs.reverse = size_records.reverse;
     packs.limit = Some(PACKS_PER_PAGE);
@@ -148,7 +180,8 @@ fn read_packed(
     while entries.len() < limit {
         let page = store.range(&packs)?;
         for pack in &page {
-            let mut found = size_records_in_pack(pack, size_records).unwrap_or_default();
+            let found = RecordError::skip_lost(size_records_in_pack(pack, size_records));
+            let mut found = found.transpose()?.unwrap_or_default();
             if size_records.reverse {
                 found.reverse();
             }

@@ -17,8 +17,8 @@ use crate::records::keys::{
     RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range,
 };
 use crate::records::read::ReadError;
+use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket, bucket_start};
 use crate::records::sizes::formats::ComparedFormats;
-use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start, decode_bucket};
 use crate::records::sizes::read::{for_each_entry, pack_range, size_records_in_pack};
 use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::summary::SizeSummary;
@@ -180,7 +180,8 @@ impl SizeReport {
         };
         let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
         for_each_entry(store, stored_buckets, |entry| {
-            let Some(sums) = RecordError::skip_lost(decode_bucket(entry)).transpose()? else {
+            let bucket = RecordError::skip_lost(StoredBucket::from_entry(entry));
+            let Some(StoredBucket { sums, .. }) = bucket.transpose()? else {
                 buckets.add_damage(SIZE_BUCKET_PREFIX, entry);
                 return Ok(());
             };
@@ -211,10 +212,11 @@ impl SizeReport {
                 Ok(entries) => entries
                     .iter()
                     .try_for_each(|entry| buckets.add_size_record(entry)),
-                Err(_) => {
+                Err(error) if error.is_loss() => {
                     buckets.add_damage(SIZE_PACK_PREFIX, pack);
                     Ok(())
                 }
+                Err(error) => Err(error.into()),
             }
         })?;
         for_each_entry(store, size_records, |entry| buckets.add_size_record(entry))?;

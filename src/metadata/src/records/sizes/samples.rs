@@ -6,7 +6,7 @@ use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
 
 /// Times are stored as whole tenths of a microsecond.
-const TIME_UNITS_PER_MICRO: f64 = 10.0;
+pub(super) const TIME_UNITS_PER_MICRO: f64 = 10.0;
 
 /// With more samples, every second one is dropped. A cluster in real time reaches this number after
 /// 45 days.

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use leasehold_format::codec::Format;
 use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
@@ -175,8 +174,8 @@ impl From<&SizeSums> for SizeSummary {
 
 fn stored_forms(sums: &SizeSums) -> Vec<String> {
     let mut forms = Vec::new();
-    for (format, batches) in Format::COMPARED.into_iter().zip(sums.whole_by_format) {
-        if batches > 0 {
+    for (format, sums) in sums.formats.iter() {
+        if sums.stored_whole > 0 {
             forms.push(format.name().to_owned());
         }
     }
@@ -193,6 +192,7 @@ fn divide(a: u64, b: u64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::codec::Format;
     use leasehold_format::model::hlc::HybridTimestamp;
 
     use super::*;

@@ -5,20 +5,11 @@
 
 use std::time::Duration;
 
-use leasehold_format::codec::reader::{self, Reader, invalid};
-use leasehold_format::codec::{DecodeError, Format};
-use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_format::model::time::ClusterTime;
 
+use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums};
 use crate::records::sizes::row::SizeRecord;
-use crate::records::sizes::samples::TimeSamples;
-
-/// First byte of a stored bucket. Earlier builds have written lower ones.
-pub(super) const BUCKET_TAG: u8 = 5;
-
-/// The bits in the second byte of a stored bucket.
-const STARTUP_FLAG: u8 = 1;
-const INCOMPLETE_FLAG: u8 = 2;
 
 /// Sums, maxima, the first and last values, and the measured times of successive size records. The
 /// result is the same in whichever portions the size records are added. The sums saturate at
@@ -30,7 +21,7 @@ pub struct SizeSums {
     pub(super) last: EndValues,
     /// Whether the first batch was stored [while its process was
     /// starting](SizeRecord::is_startup).
-    first_is_startup: bool,
+    pub(super) first_is_startup: bool,
     /// Whether size records were left out because they were damaged.
     pub(super) is_incomplete: bool,
     pub(super) running: RunningSums,
@@ -48,10 +39,8 @@ pub struct SizeSums {
     /// Bytes of the encoded batches by the purpose of their write, in this order: renewals,
     /// snapshots, changes of holders, and new or dropped tables.
     pub(super) purposes: [u64; 4],
-    /// Number of batches that were stored whole in `naive`, `compact` and `columnar`.
-    pub(super) whole_by_format: [u64; 3],
-    /// The whole batches in `naive`, `compact` and `columnar`.
-    formats: [FormatSums; 3],
+    /// The whole batches in each format.
+    pub(super) formats: ByFormat<FormatSums>,
 }
 
 /// The values that the sums keep of their first and of their last size record.
@@ -131,6 +120,12 @@ impl From<&SizeRecord> for SizeSums {
         };
         let whole =
             (!size_record.is_delta()).then_some([size_record.leases, size_record.record_bytes]);
+        let mut formats = ByFormat::from_fn(|format| {
+            FormatSums::of(size_record.formats[format], size_record.naive_bytes)
+        });
+        if let Some(format) = size_record.whole_format() {
+            formats[format].stored_whole = 1;
+        }
         Self {
             batches: 1,
             first: values,
@@ -154,16 +149,7 @@ impl From<&SizeRecord> for SizeSums {
             ),
             longest_renewal_gap: Duration::ZERO,
             purposes: split_by_purpose(size_record),
-            whole_by_format: match size_record.whole_format() {
-                None => [0, 0, 0],
-                Some(Format::Naive) => [1, 0, 0],
-                Some(Format::Columnar) => [0, 0, 1],
-                Some(_) => [0, 1, 0],
-            },
-            formats: size_record
-                .formats
-                .to_array()
-                .map(|figures| FormatSums::of(figures, size_record.naive_bytes)),
+            formats,
         }
     }
 }
@@ -239,11 +225,8 @@ impl SizeSums {
         for (sum, bytes) in self.purposes.iter_mut().zip(later.purposes) {
             add(sum, bytes);
         }
-        for (sum, batches) in self.whole_by_format.iter_mut().zip(later.whole_by_format) {
-            add(sum, batches);
-        }
-        for (sums, later) in self.formats.iter_mut().zip(&later.formats) {
-            sums.append(later);
+        for (format, sums) in self.formats.iter_mut() {
+            sums.append(&later.formats[format]);
         }
     }
 
@@ -263,168 +246,18 @@ impl SizeSums {
     }
 
     pub(super) fn formats(&self) -> ComparedFormats {
-        self.formats
-            .each_ref()
-            .map(|sums| sums.figures(self.batches, self.naive_bytes))
-            .into()
+        ByFormat::from_fn(|format| self.formats[format].figures(self.batches, self.naive_bytes))
     }
 
     /// The median times of a batch that has `naive_bytes` in the naive format, without sizes.
     pub fn median_times(&self, naive_bytes: u64) -> ComparedFormats {
-        let times = self.formats.each_ref().map(|sums| {
-            let [encode_us, decode_us] = sums.samples.medians(naive_bytes);
+        ByFormat::from_fn(|format| {
+            let [encode_us, decode_us] = self.formats[format].samples.medians(naive_bytes);
             FormatFigures {
                 encode_us,
                 decode_us,
                 ..FormatFigures::default()
             }
-        });
-        times.into()
-    }
-
-    /// All numbers but the samples, in the order in which they are stored.
-    fn numbers(&mut self) -> impl Iterator<Item = &mut dyn StoredNumber> {
-        let whole = &mut self.whole;
-        let renewals = &mut self.renewals;
-        let ends = [&mut self.first, &mut self.last].into_iter().flat_map(
-            |values| -> [&mut dyn StoredNumber; 4] {
-                [
-                    &mut values.time,
-                    &mut values.leases,
-                    &mut values.stored_bytes,
-                    &mut values.naive_bytes,
-                ]
-            },
-        );
-        let formats = self.formats.iter_mut().flat_map(|sums| {
-            [
-                &mut sums.bytes,
-                &mut sums.unknown_naive_bytes,
-                &mut sums.estimates,
-            ]
-        });
-        let sums: [&mut dyn StoredNumber; _] = [
-            &mut self.batches,
-            &mut self.max_leases,
-            &mut self.largest_bytes,
-            &mut self.naive_bytes,
-            &mut self.bookkeeping_bytes,
-            &mut self.delta_bytes,
-            &mut whole.count,
-            &mut whole.bytes,
-            &mut renewals.count,
-            &mut renewals.bytes,
-            &mut renewals.first,
-            &mut renewals.last,
-            &mut self.longest_renewal_gap,
-            &mut self.running.time,
-            &mut self.running.batches,
-            &mut self.running.stored_bytes,
-            &mut self.running.naive_bytes,
-        ];
-        let rest = whole
-            .first
-            .iter_mut()
-            .chain(&mut whole.last)
-            .chain(&mut self.whole_by_format)
-            .chain(formats);
-        sums.into_iter()
-            .chain(self.purposes.iter_mut().map(|number| number as _))
-            .chain(ends)
-            .chain(rest.map(|number| number as _))
-    }
-
-    /// Encodes the sums as a bucket, the stored value that replaces the old size records of 10
-    /// minutes. The result has no checksum yet.
-    pub fn encode(mut self) -> Vec<u8> {
-        let mut flags = 0;
-        if self.first_is_startup {
-            flags |= STARTUP_FLAG;
-        }
-        if self.is_incomplete {
-            flags |= INCOMPLETE_FLAG;
-        }
-        let mut value = vec![BUCKET_TAG, flags];
-        for number in self.numbers() {
-            reader::put(&mut value, number.get() as i64);
-        }
-        for format in &self.formats {
-            format.samples.encode(&mut value);
-        }
-        value
-    }
-
-    /// Decodes sums that [`encode`](Self::encode) has written.
-    ///
-    /// # Errors
-    /// If the bytes are not valid, or the sums contradict each other.
-    pub fn decode(value: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(value);
-        match reader.u8("tag")? {
-            BUCKET_TAG => {}
-            tag => return Err(invalid(0, "tag", format!("{tag} instead of {BUCKET_TAG}"))),
-        }
-        let flags = reader.u8("flags")?;
-        if flags & !(STARTUP_FLAG | INCOMPLETE_FLAG) != 0 {
-            return Err(invalid(1, "flags", format!("{flags} has unknown bits")));
-        }
-        let mut sums = Self {
-            first_is_startup: flags & STARTUP_FLAG != 0,
-            is_incomplete: flags & INCOMPLETE_FLAG != 0,
-            ..Self::default()
-        };
-        for number in sums.numbers() {
-            number.set(reader.varint("sums")? as u64);
-        }
-        for format in &mut sums.formats {
-            format.samples = TimeSamples::decode(&mut reader)?;
-        }
-        reader.finish("sums")?;
-        let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);
-        let is_consistent = purposes == sums.record_bytes()
-            && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
-            && sums.first.time <= sums.last.time;
-        // A bucket has no batches only if all its size records were damaged.
-        if is_consistent || sums == Self::of_damaged() {
-            Ok(sums)
-        } else {
-            Err(invalid(2, "sums", "they contradict each other"))
-        }
-    }
-}
-
-/// A field of a stored bucket. Times and durations are stored in milliseconds.
-trait StoredNumber {
-    fn get(&self) -> u64;
-    fn set(&mut self, number: u64);
-}
-
-impl StoredNumber for u64 {
-    fn get(&self) -> u64 {
-        *self
-    }
-
-    fn set(&mut self, number: u64) {
-        *self = number;
-    }
-}
-
-impl StoredNumber for Duration {
-    fn get(&self) -> u64 {
-        self.millis()
-    }
-
-    fn set(&mut self, number: u64) {
-        *self = Self::from_millis(number);
-    }
-}
-
-impl StoredNumber for ClusterTime {
-    fn get(&self) -> u64 {
-        self.millis()
-    }
-
-    fn set(&mut self, number: u64) {
-        *self = Self::from_millis(number.min(Self::MAX.millis()));
+        })
     }
 }

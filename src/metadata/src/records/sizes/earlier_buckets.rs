@@ -1,0 +1,75 @@
+//! Reads the buckets of versions 3 and 4.
+//!
+//! Both have the sums of the measured times instead of the single samples. The mean time of such a
+//! bucket becomes one sample, for a batch of its mean size.
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::Reader;
+
+use crate::records::sizes::bucket_numbers::{read_details, read_numbers, running, sizes, totals};
+use crate::records::sizes::by_format::ByFormat;
+use crate::records::sizes::layout::STORED_FORMATS;
+use crate::records::sizes::samples::{TIME_UNITS_PER_MICRO, TimeSamples};
+use crate::records::sizes::sums::{RunningSums, SizeSums};
+
+/// Reads a bucket of version 3 after its first byte. That version does not say when a process was
+/// starting, so all batches but the first count for the rates per day.
+pub(super) fn read_version_3(reader: &mut Reader<'_>) -> Result<SizeSums, DecodeError> {
+    let mut sums = SizeSums::default();
+    read_numbers(reader, totals(&mut sums))?;
+    read_details(reader, &mut sums)?;
+    // The weight of a format is its number of samples.
+    read_formats(reader, &mut sums, 1)?;
+    sums.running = RunningSums {
+        time: sums.last.time - sums.first.time,
+        batches: sums.batches.saturating_sub(1),
+        stored_bytes: sums.stored_bytes().saturating_sub(sums.first.stored_bytes),
+        naive_bytes: sums.naive_bytes.saturating_sub(sums.first.naive_bytes),
+    };
+    Ok(sums)
+}
+
+/// Reads a bucket of version 4 after its first byte.
+pub(super) fn read_version_4(reader: &mut Reader<'_>) -> Result<SizeSums, DecodeError> {
+    let mut sums = SizeSums {
+        first_is_startup: reader.u8("start flag")? != 0,
+        ..SizeSums::default()
+    };
+    read_numbers(reader, totals(&mut sums))?;
+    read_numbers(reader, running(&mut sums.running))?;
+    read_details(reader, &mut sums)?;
+    // The weight of a format is the size of its sampled batches in the naive format.
+    let weight_of_batch = mean_naive_bytes(&sums);
+    read_formats(reader, &mut sums, weight_of_batch)?;
+    Ok(sums)
+}
+
+/// Reads the sizes of each format with the weight of its samples, and then the sums of the times
+/// for each format that has samples. The mean batch has the weight `weight_of_batch`.
+fn read_formats(
+    reader: &mut Reader<'_>,
+    sums: &mut SizeSums,
+    weight_of_batch: u64,
+) -> Result<(), DecodeError> {
+    let mut weights = ByFormat::<u64>::default();
+    for format in STORED_FORMATS {
+        read_numbers(reader, sizes(&mut sums.formats[format]))?;
+        weights[format] = reader.varint("weight of the samples")? as u64;
+    }
+    let naive_bytes = mean_naive_bytes(sums);
+    for format in STORED_FORMATS {
+        if weights[format] == 0 {
+            continue;
+        }
+        let share = weight_of_batch as f64 / weights[format] as f64;
+        let mean_micros = |sum: u64| (sum > 0).then_some(sum as f64 * share / TIME_UNITS_PER_MICRO);
+        let encode_us = mean_micros(reader.u64("encode times")?);
+        let decode_us = mean_micros(reader.u64("decode times")?);
+        sums.formats[format].samples = TimeSamples::of(naive_bytes, encode_us, decode_us);
+    }
+    Ok(())
+}
+
+fn mean_naive_bytes(sums: &SizeSums) -> u64 {
+    sums.naive_bytes / sums.batches.max(1)
+}
