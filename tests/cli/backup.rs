@@ -1,6 +1,6 @@
 //! `leasehold backup` and `leasehold restore`.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write;
 use std::process::Stdio;
 
@@ -8,15 +8,22 @@ use leasehold_daemon::recovery::store_path;
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog, swap_record};
+use leasehold_metadata::records::copy::COPY_KEY;
+use leasehold_metadata::records::scenario::PROGRESS_KEY;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
-use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
+use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
+use leasehold_stores::backup::export;
 use leasehold_stores::sled::{REPAIR_ADVICE, SledStore};
 use leasehold_test_util::wait_until;
 use serde_json::Value;
 
 use crate::support::background::BackgroundProcess;
 use crate::support::cluster;
-use crate::support::command::{command, json_of, leasehold, outputs_of, run_command, stdout_of};
+use crate::support::command::{
+    assert_output, command, json_of, leasehold, outputs_of, run_command, stdout_of,
+};
 use crate::support::folders::file_names;
 
 /// Arguments for `leasehold run` with 500 leases.
@@ -38,24 +45,92 @@ fn entries(store: &SledStore, range: &Range) -> Vec<Entry> {
 }
 
 #[test]
-fn backup_with_leases_of_another_release_is_not_restored() {
+fn unusable_backup_replaces_no_file_and_is_not_called_valid() {
+    let mut newer_batch = encode(Format::Columnar, &LeaseBatch::default()).unwrap();
+    // Another version of the format, with its checksum.
+    newer_batch[4] = 9;
+    let checksum = crc32fast::hash(&[&newer_batch[..9], &newer_batch[13..]].concat());
+    newer_batch[9..13].copy_from_slice(&checksum.to_le_bytes());
+    let put = |key: &[u8], value: &[u8]| Op::Put(key.into(), value.into());
+    for (fault, reason, can_be_repaired) in [
+        (put(RECORD_KEY, b"x"), "cluster record is damaged", true),
+        (Op::Delete(RECORD_KEY.into()), "no cluster record", true),
+        (put(PROGRESS_KEY, b"x"), "scenario is damaged", true),
+        (put(COPY_KEY, b"x"), "unfinished restore", false),
+        (put(BATCH_KEY, &newer_batch), "needs a newer release", false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        let run = run_arguments(&["failover", "--data", "data", "--for", "5s"]);
+        stdout_of(path, 0, &run);
+        stdout_of(path, 0, "backup nightly --data data");
+        let good = fs::read(path.join("nightly")).unwrap();
+        let store = cluster::open(&path.join("data"));
+        let write = Transaction {
+            success: vec![fault],
+            ..Transaction::default()
+        };
+        store.invoke(write).unwrap();
+        export(&store, File::create(path.join("bad")).unwrap(), |_, _| ()).unwrap();
+        drop(store);
+
+        for arguments in [
+            "backup nightly --force --data data",
+            "backup new --data data",
+            "restore bad --dry-run",
+            "restore bad --data restored",
+        ] {
+            assert_output(path, 1, arguments, reason);
+        }
+        assert!(fs::read(path.join("nightly")).unwrap() == good, "{reason}");
+        let mut expected = vec!["bad", "data", "nightly"];
+        if can_be_repaired {
+            expected.push("restored");
+        }
+        let mut names = file_names(path);
+        names.sort();
+        assert_eq!(names, expected, "{reason}");
+    }
+}
+
+#[test]
+fn restore_and_the_driver_name_the_nodes_for_which_partitions_wait() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    stdout_of(path, 0, &run_arguments(&["--data", "data", "--for", "5s"]));
-    let mut batch = encode(Format::Columnar, &LeaseBatch::default()).unwrap();
-    // Another version of the format, with its checksum.
-    batch[4] = 2;
-    let checksum = crc32fast::hash(&[&batch[..9], &batch[13..]].concat());
-    batch[9..13].copy_from_slice(&checksum.to_le_bytes());
-    let put = Transaction::put(BATCH_KEY, batch);
-    cluster::open(&path.join("data")).invoke(put).unwrap();
-    let text = outputs_of(path, 1, &["backup", "--data", "data", "old"]);
-    assert!(text.contains("this build can't read the leases"), "{text}");
-    for arguments in [&["--dry-run"][..], &["--data", "new"]] {
-        let error = outputs_of(path, 1, &[&["restore", "old"], arguments].concat());
-        assert!(error.contains("version 2 is not supported"), "{error}");
+    let timings = "--lease-interval 1s --max-skew 50ms";
+    stdout_of(
+        path,
+        0,
+        &format!("init --tables 1 --replicas 1 {timings} --data first"),
+    );
+    let store = cluster::open(&path.join("first"));
+    let old = read_catalog(&store).unwrap().unwrap();
+    let members = MemberStates::new(&["former1".into(), "former2".into()]);
+    let new = old.with_record(old.with_members(members));
+    swap_record(&store, Some(old.encoded().clone()), &new).unwrap();
+    drop(store);
+    stdout_of(path, 0, "backup backup --data first");
+
+    let id = old.record().identity.id;
+    for arguments in [
+        format!("init --cluster-id {id} --data first"),
+        "restore backup --data second".to_owned(),
+    ] {
+        let text = outputs_of(path, 0, &format!("{arguments} --yes --longest-lease 1s"));
+        let text = text.replace('\n', " ");
+        for part in ["former1, former2", "for 5m", "leasehold nodes remove NAME"] {
+            assert!(text.contains(part), "{text}");
+        }
     }
-    assert!(!path.join("new").exists());
+    let mut driver = command(path, "driver --data second --listen 127.0.0.1:0");
+    let mut driver = BackgroundProcess::start(&mut driver);
+    let url = driver.wait_for_instance(&path.join("second")).url;
+    let node = format!("node --name present --driver {url} --listen 127.0.0.1:0");
+    let _node = BackgroundProcess::start(&mut command(path, &node));
+    wait_until("the driver names the nodes", || {
+        let log = driver.stderr();
+        log.contains("partitions wait for nodes") && log.contains("nodes=former1,former2")
+    });
 }
 
 #[test]

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::support::command::{json_of, leasehold, stderr_of, stdout_of};
 use crate::support::folders::folder;
+use crate::support::ignite::{answers, dump_of_three, serve_answers};
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0 --log error --data d";
 const UNUSUAL: &str =
@@ -149,7 +150,7 @@ fn history_of_unknown_retention_is_kept_until_retain_is_given() {
     stdout_of(imported.path(), 0, "import dump --data d");
     let path = imported.path();
     let start = history_start(path);
-    assert!(run(path, "--for 10s").contains("retention is unknown"));
+    assert!(run(path, "--for 10s").contains("the cluster is imported"));
     let forecast = settings(path, "");
     let values =
         ["model", "lease-interval", "layout", "retain"].map(|name| &forecast["values"][name]);
@@ -165,6 +166,32 @@ fn history_of_unknown_retention_is_kept_until_retain_is_given() {
     assert_eq!(history_start(path), start);
     assert!(run(path, "--for 2m --retain 30s").contains("retain from unknown to 30s"));
     assert!(history_start(path).0 > start.0);
+}
+
+#[test]
+fn retention_of_ignite_serves_forecasts_but_deletes_no_import() {
+    let mut answers = answers("three");
+    answers["configuration-cluster"]["ignite"]["system"]["properties"] =
+        json!({"metastorageCompactionDataAvailabilityTime": "60000"});
+    let ignite = serve_answers(answers);
+    for runs_without_retain in [0, 2] {
+        let folder = folder();
+        let path = folder.path();
+        fs::write(path.join("dump"), dump_of_three()).unwrap();
+        stdout_of(path, 0, &format!("import dump --ignite {ignite} --data d"));
+        let start = history_start(path);
+        for _ in 0..runs_without_retain {
+            assert!(run(path, "--for 3m").contains("no history is deleted"));
+            assert_eq!(history_start(path), start);
+        }
+        let forecast = settings(path, "");
+        assert_eq!(forecast["values"]["retain"], "1m");
+        assert!(!is_assumed(&forecast, "retain"));
+
+        run(path, "--for 2m --retain 1m");
+        assert!(history_start(path).0 > start.0);
+        assert!(!run(path, "--for 1s").contains("no history is deleted"));
+    }
 }
 
 #[test]

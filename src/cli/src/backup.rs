@@ -13,33 +13,30 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::ProgressBar;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::store_path;
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::copy::{check_not_nested, copy_cluster};
-use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, RecordError, StoredState};
 use leasehold_metadata::start::{Confirmation, RestorePlan};
-use leasehold_metastorage::store::{Entry, Revision};
-use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
+use leasehold_stores::backup::{BackupReadError, BackupReader, WriteError, export};
 use leasehold_stores::files::{
     AtomicFile, NewDirectories, Readers, create_private_directory, give_to_owner_of_parent,
     sync_directory,
 };
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::args::files::NamedFiles;
 use crate::args::shell;
 use crate::args::store::EtcdSource;
-use crate::generation::{GenerationArgs, ask_drivers_stopped};
+use crate::backup_contents::{Contents, CopyProgress, Unusable};
+use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::input::Input;
 use crate::live;
-use crate::output::{self, CommandError, Context, count, counted, print_message};
+use crate::output::{self, CommandError, Context, counted, print_message};
 use crate::output_file::{self, already_exists};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 
@@ -56,7 +53,8 @@ const NO_TERMINAL: &str = "can't write a backup to a terminal: name a file, or u
 /// that instance, which keeps working. Otherwise it reads the directory itself.
 ///
 /// The backup contains the current value of each key with its revisions, but no earlier history.
-/// Use `leasehold restore` to create a data directory from it.
+/// Use `leasehold restore` to create a data directory from it. If no cluster could start from the
+/// backup, the command fails, and an existing file stays as it is.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold backup leasehold.backup        copies ./leasehold-data
@@ -92,10 +90,10 @@ impl Backup {
         target
             .flush()
             .map_err(|error| target.write_error(&name, error))?;
+        if let Err(why) = contents.check_is_usable() {
+            return Err(target.discard(&name, &why));
+        }
         let size = target.finish(&self.file, self.force)?;
-        // If this build can't read the leases, the command fails only here, after the file is
-        // complete. The backup is still useful to the build that wrote the leases.
-        contents.check_is_supported()?;
         if self.json {
             let mut document = contents.json("file", &name);
             if let Some(size) = size {
@@ -247,6 +245,20 @@ impl BackupOutput {
         Ok(Some(size))
     }
 
+    /// Drops a backup from which no cluster can start, and returns the error that says so.
+    fn discard(self, name: &str, why: &Unusable) -> CommandError {
+        let outcome = match self {
+            Self::TempFile(_) => format!("Nothing was written to {name}."),
+            Self::Stdout(_) | Self::Device(_) => "Discard the output.".to_owned(),
+        };
+        let advice = why.repair().map_or(String::new(), |command| {
+            format!(" Check --data and --store, or repair the store with `{command}`.")
+        });
+        CommandError::Failed(format!(
+            "no cluster could start from a backup of this store: {why}. {outcome}{advice}"
+        ))
+    }
+
     fn write_error(&self, name: &str, error: io::Error) -> CommandError {
         match self {
             // A closed pipe is a failure too, because a part of a backup is useless.
@@ -321,7 +333,8 @@ pub(crate) struct Restore {
     /// may keep running, because a node follows only the drivers of its own cluster
     #[arg(long, conflicts_with_all = ["longest_lease", "dry_run"])]
     new_cluster_id: bool,
-    /// Verify the backup without creating a data directory
+    /// Verify that the backup is complete and that a cluster can start from it, without creating a
+    /// data directory
     #[arg(long, conflicts_with = "data")]
     dry_run: bool,
     /// Print JSON
@@ -336,7 +349,9 @@ impl Restore {
         let backup = BackupReader::new(BufReader::new(input.open()?)).context(&name)?;
         if self.dry_run {
             let contents = check_backup(backup).context(&name)?;
-            contents.check_is_supported()?;
+            contents
+                .check_is_usable()
+                .map_err(|why| refuse(&name, &why))?;
             let text = format!("{}; the backup is complete and valid\n", contents.text());
             return if self.json {
                 output::print_json(&contents.json("file", &name))
@@ -357,53 +372,61 @@ impl Restore {
             &self.data
         })?;
         let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
-        contents.check_is_supported()?;
-        let backed_up = read_catalog(&store).unwrap_or_else(|error| {
-            output::warn(error);
-            None
-        });
+        if let Err(why) = contents.check_is_usable() {
+            let Some(repair) = why.repair().filter(|_| etcd.is_none()) else {
+                return Err(refuse(&name, &why));
+            };
+            // The user may have no other backup, and this one still has the sizes and the outages.
+            drop(store);
+            directory.finish()?;
+            let place = shell::data_flag(&self.data);
+            return Err(CommandError::with_context(
+                name,
+                format!(
+                    "its keys are restored, but no cluster can start from them, because {why}. Use another backup, or repair the directory with `{repair}{place}`"
+                ),
+            ));
+        }
+        let backed_up = read_catalog(&store).context(&name)?;
+        let backed_up = backed_up.ok_or_else(|| refuse(&name, &Unusable::NoRecord))?;
         let longest_lease = self.generation.longest_lease;
-        let plan = |catalog| {
-            let confirm = |id| self.confirm(id);
-            RestorePlan::new(catalog, longest_lease, &SystemEnvironment, confirm)
-        };
-        let plan = backed_up.map(plan).transpose()?;
-        let (flag, place) = match (etcd.zip(self.etcd.address()), &plan) {
-            (Some(_), None) => {
-                return Err(CommandError::with_context(
-                    name,
-                    "the backup has no valid cluster record: use `leasehold init --cluster-id`",
-                ));
-            }
-            (Some((etcd, address)), Some(plan)) => {
-                copy_cluster(&store, plan.catalog(), &*etcd).context(address)?;
+        let confirm = |id| self.confirm(id);
+        let plan = RestorePlan::new(backed_up, longest_lease, &SystemEnvironment, confirm)?;
+        let catalog = plan.catalog();
+        let (flag, place) = match etcd.zip(self.etcd.address()) {
+            Some((etcd, address)) => {
+                copy_cluster(&store, catalog, &*etcd).context(address)?;
                 ("store", address.to_string())
             }
-            (None, plan) => {
-                if let Some(plan) = plan {
-                    plan.commit(&store)?;
-                }
+            None => {
+                plan.commit(&store)?;
                 drop(store);
                 directory.finish()?;
                 ("data", self.data.display().to_string())
             }
         };
-        let catalog = plan.as_ref().map(RestorePlan::catalog);
-        let real_identity = plan.as_ref().and_then(RestorePlan::real_identity);
-        let wait = catalog.and_then(Catalog::earlier_generation_wait);
+        let real_identity = plan.real_identity();
+        let wait = catalog.earlier_generation_wait();
         if let Some(wait) = wait {
             print_message(&self.generation.describe_wait(wait));
         }
+        let nodes = catalog.members().names();
+        let replace_after = catalog.settings().failures.replace_after;
         if self.json {
             let mut document = contents.json(flag, &place);
             if let Some(identity) = real_identity {
                 document["cluster_id"] = json!(identity.id);
                 document["generation"] = json!(identity.generation);
                 document["wait_ms"] = json!(wait.map(Duration::millis));
+                document["nodes"] = json!(nodes);
+                document["replace_after_ms"] = json!(replace_after.map(Duration::millis));
             }
             return output::print_json(&document);
         }
-        if catalog.is_some_and(|catalog| catalog.record().is_unused_copy) {
+        if let Some(text) = real_identity.and(describe_known_nodes(&nodes, replace_after)) {
+            print_message(&text);
+        }
+        if catalog.record().is_unused_copy {
             print_message(COPY_NOTE);
         }
         let contents = contents.text();
@@ -431,6 +454,13 @@ impl Restore {
             ask_drivers_stopped(id, true)
         }
     }
+}
+
+fn refuse(name: &str, why: &Unusable) -> CommandError {
+    CommandError::with_context(
+        name,
+        format!("no cluster can start from this backup: {why}"),
+    )
 }
 
 fn check_backup(mut backup: BackupReader<'_>) -> Result<Contents, BackupReadError> {
@@ -525,106 +555,4 @@ fn rename_closed_store(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     fs::rename(from, to)
-}
-
-/// Keys between two updates of the progress line.
-const KEYS_PER_UPDATE: u64 = 256;
-
-/// Shows the progress of a backup or a restore. It also collects the stored snapshot and its
-/// deltas, so that it can count the leases at the end.
-struct CopyProgress {
-    bar: ProgressBar,
-    keys: u64,
-    bytes: u64,
-    /// The stored snapshot of the leases, or `None` if none has been seen, followed by its deltas.
-    leases: Vec<Option<Entry>>,
-}
-
-impl CopyProgress {
-    fn new() -> Self {
-        let bar = live::progress_bar("{spinner} {msg}");
-        bar.enable_steady_tick(Duration::from_millis(200));
-        Self {
-            bar,
-            keys: 0,
-            bytes: 0,
-            leases: vec![None],
-        }
-    }
-
-    fn add(&mut self, revision: Revision, entry: &Entry) {
-        self.keys += 1;
-        self.bytes += (entry.key.len() + entry.value.len()) as u64;
-        if *entry.key == *BATCH_KEY {
-            self.leases = vec![Some(entry.clone())];
-        } else if entry.key.starts_with(DELTA_PREFIX) {
-            self.leases.push(Some(entry.clone()));
-        }
-        if self.keys.is_multiple_of(KEYS_PER_UPDATE) {
-            let keys = count(self.keys);
-            let bytes = count(self.bytes);
-            self.bar
-                .set_message(format!("revision {revision}: {keys} keys, {bytes} bytes"));
-        }
-    }
-
-    /// Clears the progress line and decodes the leases. Damaged leases are a warning.
-    fn finish(self, summary: BackupSummary) -> Contents {
-        self.bar.finish_and_clear();
-        let leases = StoredState::from_entries(&self.leases)
-            .map(|state| state.map_or(0, |state| state.delta_log.batch().len() as u64));
-        if let Err(error) = &leases
-            && error.is_loss()
-        {
-            output::warn(format!(
-                "{error}: the backup contains the damaged data unchanged; `leasehold verify` \
-                 lists all damage"
-            ));
-        }
-        Contents { summary, leases }
-    }
-}
-
-/// Counts of the data in a backup.
-struct Contents {
-    summary: BackupSummary,
-    /// The number of leases, or why they are unreadable.
-    leases: Result<u64, RecordError>,
-}
-
-impl Contents {
-    /// Fails if the leases were written by another release, in a form that this build can't read.
-    /// Damaged leases are not an error here, because a driver replaces them.
-    fn check_is_supported(&self) -> Result<(), CommandError> {
-        match &self.leases {
-            Err(error) if !error.is_loss() => Err(CommandError::Failed(format!(
-                "this build can't read the leases of the backup ({error}). Run the cluster with the build \
-                 that wrote them and --format compact-v2, and make a new backup"
-            ))),
-            _ => Ok(()),
-        }
-    }
-
-    fn text(&self) -> String {
-        let leases = self.leases.as_ref().map(|leases| counted(*leases, "lease"));
-        format!(
-            "revision {}: {}, {}, {}",
-            self.summary.revision,
-            counted(self.summary.keys, "key"),
-            counted(self.summary.bytes, "byte"),
-            leases.unwrap_or_else(|_| "unreadable leases".to_owned()),
-        )
-    }
-
-    /// The counts as a JSON object. Its field `path_key` says where the data is, and has the value
-    /// `path`.
-    fn json(&self, path_key: &str, path: &str) -> Value {
-        json!({
-            "revision": self.summary.revision,
-            "keys": self.summary.keys,
-            "bytes": self.summary.bytes,
-            "leases": self.leases.as_ref().ok(),
-            path_key: path,
-        })
-    }
 }

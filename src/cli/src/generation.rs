@@ -2,17 +2,18 @@
 //!
 //! A new generation is only safe if all old drivers are stopped, and if the new drivers wait until
 //! the old leases have expired. This module asks the operator to confirm the first, and explains
-//! the length of the wait.
+//! how long the partitions stay unserved.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
 use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS, LongestLeaseTooShort};
 
-use crate::output::{CommandError, Context};
+use crate::output::{CommandError, Context, wrapped_text};
 
 /// What the operator knows of the previous generation.
 #[derive(Debug, Args)]
@@ -43,6 +44,30 @@ impl GenerationArgs {
             ),
         }
     }
+}
+
+/// The message that says for which nodes the drivers of the new generation wait, and how to end
+/// that wait. `None` if the cluster record lists no node.
+pub(crate) fn describe_known_nodes(
+    nodes: &[NodeName],
+    replace_after: Option<Duration>,
+) -> Option<String> {
+    if nodes.is_empty() {
+        return None;
+    }
+    let wait = match replace_after {
+        Some(time) => format!("for {}, or until you remove them", duration_text(time)),
+        None => "until you remove them".to_owned(),
+    };
+    let text = wrapped_text(&format!(
+        "The cluster expects these nodes: {}. If some are gone, the partitions that have no other \
+         replica stay unserved {wait}. The log of the driver then names those nodes. Run this for \
+         each:",
+        nodes.join(", ")
+    ));
+    Some(format!(
+        "{text}\n  leasehold nodes remove NAME --url DRIVER"
+    ))
 }
 
 impl From<LongestLeaseTooShort> for CommandError {

@@ -20,7 +20,7 @@ use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
 use crate::args::shell::{data_flag, flag};
 use crate::args::user_settings::UserSettings;
-use crate::generation::{GenerationArgs, ask_drivers_stopped};
+use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::live;
 use crate::output::{self, CommandError, counted};
 use crate::output_file;
@@ -67,7 +67,7 @@ pub(crate) struct Init {
     #[command(flatten)]
     generation: GenerationArgs,
     /// Change the stored cluster to the given size and settings. Prints what is created and
-    /// dropped
+    /// dropped. A stored simulation becomes a real cluster
     #[arg(long)]
     change_cluster: bool,
     #[command(flatten)]
@@ -130,6 +130,12 @@ impl Init {
         }
         for note in &cluster.notes {
             output::print_message(note);
+        }
+        if self.cluster_id.is_some() {
+            let replace_after = cluster.replace_after_ms.map(Duration::from_millis);
+            if let Some(text) = describe_known_nodes(&cluster.nodes, replace_after) {
+                output::print_message(&text);
+            }
         }
         output::print(&format!(
             "cluster {}, generation {}\n{} with {} each\nbatches are stored as {}\nstored in {place}\n\

@@ -16,6 +16,7 @@
 
 mod args;
 mod backup;
+mod backup_contents;
 mod basis;
 mod build_info;
 mod check;

@@ -34,6 +34,7 @@ pub mod format_sampler;
 pub mod history_pins;
 pub mod live_event;
 mod metrics;
+mod missing_nodes;
 pub mod node_client;
 pub mod node_loads;
 mod outage_reporter;

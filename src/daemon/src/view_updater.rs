@@ -35,6 +35,7 @@ use crate::event::{DaemonEvent, LocalClusterEvent};
 use crate::event_log::log_event;
 use crate::live_event::{BatchStats, LeaseInfo, LiveEvent, Renewal};
 use crate::metrics::{Metrics, observe};
+use crate::missing_nodes::MissingNodes;
 use crate::node_loads::NodeLoad;
 use crate::outage_reporter::OutageReporter;
 use crate::settings::ProcessSettings;
@@ -84,6 +85,7 @@ pub(crate) struct ViewUpdater {
     /// Whether all groups have been served at some time.
     has_served_all: bool,
     pub outages: OutageReporter,
+    missing_nodes: MissingNodes,
     /// Groups whose offer was declined by a node that named another node instead. The metrics
     /// count these offers as `redirected`, not as `cancelled`.
     redirected: GroupSet,
@@ -135,6 +137,7 @@ impl ViewUpdater {
             accepted: LeasesByHolder::new(),
             has_served_all: false,
             outages: OutageReporter::new(view.clone(), cluster.is_simulated())?,
+            missing_nodes: MissingNodes::default(),
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
             commits: CommitHistograms::new(),
@@ -725,6 +728,10 @@ impl ViewUpdater {
         }
         for node in &mut status.nodes {
             node.starts += self.starts.get(&node.name).map_or(0, |(_, starts)| *starts);
+        }
+        if !cluster.is_simulated() {
+            let lease_interval = cluster.cluster_settings().timings.lease_interval;
+            self.missing_nodes.check(status, lease_interval);
         }
         status.store_error = self
             .store_error

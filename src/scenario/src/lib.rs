@@ -53,7 +53,7 @@ pub use crate::scenario::{Scenario, key_named, keys};
 pub use crate::sections::RETRANSMIT_DELAY;
 pub use crate::sections::{Clocks, Load, NetworkSettings};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
-pub use crate::start::{PreviousScenario, SimulationStart, StartOptions};
+pub use crate::start::{PreviousScenario, SimulationStart, StartOptions, check_stored_scenario};
 pub use crate::stored_scenario::{load_scenario, scenario_of_entries};
 #[doc(hidden)]
 pub use crate::tolerance::{ROUNDING, Tolerances};

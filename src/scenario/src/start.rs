@@ -238,6 +238,14 @@ impl SimulationStart {
     }
 }
 
+/// Checks that `run` can read the stored scenario, if there is one. May block.
+///
+/// # Errors
+/// If the store can't be read, or the scenario is damaged or of a newer release.
+pub fn check_stored_scenario(store: &dyn Metastorage) -> Result<(), StartError> {
+    StoredScenario::read(store, &Settings::default(), &StartOptions::default()).map(drop)
+}
+
 fn plan_cluster(
     store: &dyn Metastorage,
     given: &Settings,

@@ -41,7 +41,7 @@ fn driver_waits_until_its_cluster_is_created_once() {
     wait_until("the driver is live", || is_ok("/livez"));
     assert_eq!(["/readyz", "/healthz"].map(is_ok), [false, false]);
     for body in [
-        r#"{"settings": {"replicas": 0}}"#,
+        r#"{"settings": {"replicas": 0}, "change_cluster": true}"#,
         r#"{"settings": {"x": 1}}"#,
         r#"{"cluster_id": "11111111-1111-1111-1111-111111111111"}"#,
     ] {
@@ -52,7 +52,9 @@ fn driver_waits_until_its_cluster_is_created_once() {
         );
     }
 
-    let cluster = leasehold(".", &["init", "--nodes", "1", "--json", "--url", &url]).quiet_json();
+    let init = format!("init --nodes 1 --json --url {url}");
+    assert!(stderr_of(".", 1, &init).contains("has a simulation"));
+    let cluster = leasehold(".", &format!("{init} --change-cluster")).quiet_json();
     node.until("it follows", |line| {
         line["cluster"] == cluster["cluster_id"]
     });

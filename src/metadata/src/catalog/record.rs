@@ -119,12 +119,13 @@ impl ClusterRecord {
     /// Begins a new generation at `time`, for a cluster that is restored or created again. Its
     /// first driver will wait for the leases of the old generation. `longest_lease` is the longest
     /// lease interval that the cluster has had since this record was stored. Without it, the
-    /// longest valid one is assumed.
+    /// longest valid one is assumed. New tables get none of the ids of the old generation.
     pub fn begin_generation(&mut self, time: WallTime, longest_lease: Option<Duration>) {
         self.identity.generation = time
             .millis()
             .max(self.identity.generation.saturating_add(1));
         self.is_unused_copy = false;
+        self.tables.skip_ids(time);
         // The generation before may not have finished its own wait.
         let lease = longest_lease.unwrap_or(MAX_LEASE_INTERVAL);
         self.earlier_lease = self.earlier_lease.max(Some(lease));
@@ -161,6 +162,18 @@ impl ClusterRecord {
         let is_real = self.kind == ClusterKind::Real && !self.is_unused_copy;
         let has_earlier_generation = self.identity.is_initialized() && self.earlier_lease.is_some();
         is_real || has_earlier_generation
+    }
+
+    /// Whether no process has started on this cluster since it was imported. Its settings are then
+    /// those of Ignite, and no user has chosen them.
+    pub(crate) fn is_new_import(&self) -> bool {
+        self.kind == ClusterKind::Imported && self.version().number == 0
+    }
+
+    /// Whether the cluster is imported, and has a retention that no user has chosen.
+    pub(crate) fn has_retention_of_import(&self) -> bool {
+        let is_chosen = self.settings.chosen.contains_key("retain") && !self.is_new_import();
+        self.settings.keeps_history() || (self.kind == ClusterKind::Imported && !is_chosen)
     }
 
     /// The latest version.

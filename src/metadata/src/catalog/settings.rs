@@ -105,7 +105,8 @@ pub struct StoredSettings {
     pub chosen: Map<String, Value>,
     /// The settings that have their default.
     pub defaults: Map<String, Value>,
-    /// The settings of an imported cluster that the import has not found.
+    /// The settings of an imported cluster that the import has not found. It also has `retain` for
+    /// as long as the cluster [keeps its history](Self::keeps_history).
     pub assumed: Map<String, Value>,
     /// The lowest `max-skew` so far. Successive leases are at least this far apart.
     #[serde(rename = "lowest_max_skew_ms", with = "as_millis")]
@@ -134,9 +135,17 @@ impl StoredSettings {
         serde_json::from_value(fields).map_err(|error| SettingError(error.to_string()))
     }
 
-    /// Whether history must be kept, because the retention of an imported cluster is unknown.
+    /// Whether no history may be deleted, because the cluster is imported and no user has chosen a
+    /// retention since. A retention that was found in Ignite's settings only serves forecasts.
     pub fn keeps_history(&self) -> bool {
         self.assumed.contains_key("retain")
+    }
+
+    /// Makes the cluster [keep its history](Self::keeps_history), whatever its retention is.
+    pub(crate) fn keep_history(&mut self) {
+        if let Some(retain) = self.chosen.get("retain").or(self.defaults.get("retain")) {
+            self.assumed.insert("retain".to_owned(), retain.clone());
+        }
     }
 
     /// Sets values that an administrator has chosen.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::AdminError;
@@ -11,6 +12,13 @@ use crate::catalog::error::InvalidRecord;
 
 /// Maximum number of groups: the limit of the readers of batches.
 pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
+
+/// A restore skips at least this many ids, and fewer than twice as many. So the ids last for more
+/// than 100 restores in a row.
+const MIN_SKIPPED_IDS: u64 = 10_000_000;
+
+/// A restore that is a millisecond later than another one skips this many more ids.
+const SKIPPED_IDS_PER_MILLISECOND: u64 = 4;
 
 /// Tables and zones by kind and id, each with its number of partitions.
 pub type Objects = BTreeMap<(GroupKind, i32), u32>;
@@ -21,7 +29,8 @@ pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 pub struct Tables {
     /// Ascending by kind and id, without overlaps.
     ranges: Vec<IdRange>,
-    /// Id of the last table that was created; 0 if there was none. Ids are not used again.
+    /// New tables and zones get ids above this one, so that no id is used again. It is the id of
+    /// the last table that was created, unless ids were skipped since.
     pub last_id: i32,
 }
 
@@ -132,6 +141,24 @@ impl Tables {
                 }),
             }
         }
+    }
+
+    /// The highest id that a table or a zone has, or is known to have had.
+    pub fn highest_id(&self) -> i32 {
+        let ids = self.ranges.iter().map(|range| range.last);
+        ids.fold(self.last_id, i32::max)
+    }
+
+    /// Skips the ids that the cluster may have given out after this copy of its tables was made. A
+    /// service keeps its data under those ids, so a new table must not get one.
+    ///
+    /// The same backup can be restored twice, and the first restored cluster gives out ids too. So
+    /// the number of skipped ids grows with `time`, the time of the restore, and wraps around about
+    /// every 40 minutes.
+    pub fn skip_ids(&mut self, time: WallTime) {
+        let moved = time.millis().wrapping_mul(SKIPPED_IDS_PER_MILLISECOND);
+        let skipped = MIN_SKIPPED_IDS + moved % MIN_SKIPPED_IDS;
+        self.last_id = self.highest_id().saturating_add(skipped as i32);
     }
 
     /// Kind, id and number of partitions of each, ascending.

@@ -31,7 +31,8 @@ use crate::records::request::StoreReply;
 /// Prefix of all keys of outages.
 pub(crate) const OUTAGE_PREFIX: &[u8] = b"outage/";
 const OPEN_PREFIX: &[u8] = b"outage/open/";
-const ENDED_PREFIX: &[u8] = b"outage/ended/";
+/// Prefix of the keys of the outages that have ended.
+pub const ENDED_PREFIX: &[u8] = b"outage/ended/";
 /// Key of the [`OutageProgress`]: four big-endian u64.
 const LAST_KEY: &[u8] = b"outage/last";
 

@@ -83,9 +83,14 @@ pub enum Refusal {
     NoCluster,
     /// A driver has found a cluster that only a simulation has used.
     #[error(
-        "the store has only a simulated cluster: check --store and --data, or give them to `leasehold init` to create the cluster"
+        "the store has only a simulated cluster: check --store and --data, or create a real cluster in another place with `leasehold init`"
     )]
     OnlySimulated,
+    /// `init` has found a simulation, and was not asked to convert it.
+    #[error(
+        "the store has a simulation; nothing was changed. Choose another place with --data or --store. To convert the simulation into a real cluster, which `run` can't continue, add --change-cluster"
+    )]
+    HasSimulation,
     /// `init` has found a cluster, and was not asked to change it.
     #[error(
         "the store has cluster {0} already; nothing was changed. To change its size, add --change-cluster"

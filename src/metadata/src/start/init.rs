@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{
     DurationExt, MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL, as_millis,
 };
@@ -39,7 +40,8 @@ pub struct InitRequest {
     #[serde(rename = "longest_lease_ms", with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>"))]
     pub longest_lease: Option<Duration>,
-    /// Whether stored tables, replicas and settings may be changed.
+    /// Whether stored tables, replicas and settings may be changed, and whether a stored
+    /// simulation may become a real cluster.
     pub change_cluster: bool,
 }
 
@@ -57,6 +59,13 @@ pub struct Initialized {
     /// generation, milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
+    /// The nodes that the cluster has had before, and for which its drivers wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeName>,
+    /// How long a node may be down before others get its replicas, milliseconds. Absent if that
+    /// never happens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_after_ms: Option<u64>,
     /// Number of replicas of each partition.
     pub replicas: u32,
     /// Format of the stored batches.
@@ -132,6 +141,12 @@ pub fn initialize(
                     .catalog
                     .earlier_generation_wait()
                     .map(|wait| wait.millis()),
+                nodes: record.members.names(),
+                replace_after_ms: started
+                    .config
+                    .failures
+                    .replace_after
+                    .map(|time| time.millis()),
                 replicas: record.replicas,
                 format: started.config.store.format.to_string(),
                 layout: started.config.store.layout,
@@ -148,12 +163,21 @@ fn plan(
     environment: &dyn Environment,
 ) -> Result<Start, StartError> {
     check_restore_finished(store)?;
-    let stored = match request.cluster_id {
+    let mut stored = match request.cluster_id {
         Some(_) => StoredRecord::read_if_intact(store)?,
         None => StoredRecord::read(store)?,
     };
     let id = choose_id(store, &stored, request, environment)?;
     let may_resize = request.change_cluster;
+    // The new generation skips the lost ids only below, after a resize has created its tables.
+    if let Some(catalog) = &mut stored.catalog
+        && request.cluster_id.is_some()
+        && may_resize
+    {
+        let mut record = catalog.record().clone();
+        record.tables.skip_ids(environment.wall_clock());
+        *catalog = catalog.with_record(record);
+    }
     let mut start = Start::plan(
         store,
         stored,
@@ -185,6 +209,7 @@ fn choose_id(
         .filter(|identity| identity.is_initialized())
         .map(|identity| identity.id);
     let refusal = match (stored_id, request.cluster_id) {
+        (None, _) if has_record && !request.change_cluster => Refusal::HasSimulation,
         (Some(stored), Some(given)) if stored != given => Refusal::OtherCluster { stored, given },
         (Some(id), None) if !request.change_cluster => Refusal::AlreadyInitialized(id),
         (Some(id), _) | (_, Some(id)) => return Ok(id),

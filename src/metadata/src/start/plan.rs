@@ -227,7 +227,7 @@ impl Start {
     ) -> Result<Option<Started>, StartError> {
         let mut record = self.record;
         match &self.replaced.catalog {
-            Some(old) if *old.record() == record => {}
+            Some(old) if *old.record() == record && !record.is_new_import() => {}
             Some(old) => record.add_version(environment.random(), old.encoded()),
             None => record.add_version(0, &[]),
         }
@@ -329,13 +329,16 @@ fn change_record(
         ..stored::to_stored(&after, settings, |name| old.assumed.contains_key(name))
     };
     stored::keep_unknown(old, &mut new);
+    if record.has_retention_of_import() && given.origin("retain") < Origin::Config {
+        new.keep_history();
+    }
     record.settings = new;
     for change in stored::describe_changes(stored_settings, settings)? {
         notes.push(format!("changing {change}"));
     }
     if record.settings.keeps_history() {
         notes.push(
-            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
+            "the cluster is imported: no history is deleted until a run has --retain".to_owned(),
         );
     }
     for name in ["retain", "retain-sizes"] {

@@ -40,6 +40,7 @@ pub(super) fn resize(
         })
     };
 
+    let highest_id = record.tables.highest_id();
     let (old, mut objects): (Objects, _) = (record.tables.iter().collect(), Objects::new());
     for (kind, count, size) in [
         (GroupKind::Table, "tables", "partitions"),
@@ -54,7 +55,7 @@ pub(super) fn resize(
         let new_size = new_value(size, common.map(|object| object.1.into()));
         let last_id = match kind {
             GroupKind::Table => record.tables.last_id,
-            GroupKind::Zone => present.last().map_or(0, |object| object.0),
+            GroupKind::Zone => highest_id,
         };
         let size = value(size, after) as u32;
         let all = present
@@ -64,6 +65,10 @@ pub(super) fn resize(
         objects.extend(all.map(|(id, own)| ((kind, id), new_size.map_or(own, |_| size))));
     }
     record.tables.set(&objects);
+    // A dropped zone can have the highest id, which must not be given out again.
+    if record.tables.highest_id() < highest_id {
+        record.tables.last_id = highest_id;
+    }
     let mut changes = Vec::new();
     for (verb, from, to) in [("drops", &old, &objects), ("creates", &objects, &old)] {
         changes.extend(

@@ -80,6 +80,7 @@ impl RestorePlan {
                 };
                 record.earlier_lease = None;
                 record.is_unused_copy = true;
+                record.tables.skip_ids(environment.wall_clock());
             }
         }
         Ok(Self {

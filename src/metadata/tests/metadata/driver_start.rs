@@ -168,7 +168,15 @@ fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
         .unwrap();
     assert_eq!(catalog(&store).members().count(), 3);
 
-    let notes = init(&store, &InitRequest::default()).unwrap().notes;
+    for request in [InitRequest::default(), request_for(other_id())] {
+        let error = refusal(&store, || init(&store, &request));
+        assert!(matches!(error, StartError::Refused(Refusal::HasSimulation)));
+    }
+    let convert = InitRequest {
+        change_cluster: true,
+        ..InitRequest::default()
+    };
+    let notes = init(&store, &convert).unwrap().notes;
     for expected in ["becomes a real one", "ending the stored scenario"] {
         assert!(notes.concat().contains(expected), "{notes:?}");
     }
@@ -186,10 +194,11 @@ fn init_says_if_a_simulation_has_put_the_time_ahead() {
             .commit(&store, &TestEnvironment::default())
             .unwrap();
         write_leases(&store, NOW + ahead);
-        let notes = init(&store, &InitRequest::default())
-            .unwrap()
-            .notes
-            .concat();
+        let convert = InitRequest {
+            change_cluster: true,
+            ..InitRequest::default()
+        };
+        let notes = init(&store, &convert).unwrap().notes.concat();
         assert_eq!(
             notes.contains("is 1h ahead of the clock"),
             is_noted,

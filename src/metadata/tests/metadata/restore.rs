@@ -1,8 +1,10 @@
 //! The rules of `restore`. In these tests the store itself stands for the restored backup.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_format::model::time::MAX_LEASE_INTERVAL;
+use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL, WallTime};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
@@ -11,12 +13,14 @@ use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::{PrefixError, copy_cluster};
 use leasehold_metadata::records::read;
 use leasehold_metadata::start::{
-    Confirmation, Environment, LongestLeaseTooShort, RestorePlan, find_cluster, start_driver,
+    Confirmation, Environment, InitRequest, LongestLeaseTooShort, RestorePlan, find_cluster,
+    start_driver,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::mvcc::Limits;
+use serde_json::json;
 
-use crate::support::{NOW, TestEnvironment, catalog, put, real_cluster};
+use crate::support::{NOW, TestEnvironment, catalog, flags, init, put, real_cluster, request_for};
 
 fn plan(
     store: &MemoryStore,
@@ -132,4 +136,70 @@ fn copy_fails_if_the_source_fails_to_read_the_leases() {
     let result = copy_cluster(&source, &catalog(&cluster), &target);
     assert!(matches!(result, Err(PrefixError::Store(_))), "{result:?}");
     assert!(find_cluster(&target).is_err());
+}
+
+/// Adds tables and zones to the stored cluster, and returns them.
+fn grow(store: &MemoryStore, request: InitRequest, count: u64) -> BTreeSet<(GroupKind, i32)> {
+    let objects = || -> BTreeSet<_> { catalog(store).tables().iter().map(|(id, _)| id).collect() };
+    let before = objects();
+    let size = |kind| catalog(store).tables().count(kind) + count;
+    let sizes = json!({"tables": size(GroupKind::Table), "zones": size(GroupKind::Zone)});
+    let request = InitRequest {
+        settings: flags(sizes).config_values(),
+        change_cluster: true,
+        ..request
+    };
+    init(store, &request).unwrap();
+    let added = &objects() - &before;
+    assert_eq!(added.len() as u64, 2 * count);
+    added
+}
+
+#[test]
+fn no_table_or_zone_gets_an_id_of_the_lost_cluster_or_of_an_earlier_restore() {
+    let (lost, id) = real_cluster();
+    let backup = catalog(&lost);
+    let mut used = grow(&lost, InitRequest::default(), 1_000);
+    let copy_of = |backup: &Catalog| {
+        let store = MemoryStore::new();
+        put(&store, RECORD_KEY, backup.encoded());
+        store
+    };
+    let mut assert_are_new = |ids: BTreeSet<_>| {
+        assert!(used.is_disjoint(&ids), "{:?}", ids.first());
+        used.extend(ids);
+    };
+    for seconds in 1..10 {
+        let mut record = backup.record().clone();
+        let time = NOW + Duration::from_secs(seconds);
+        record.begin_generation(WallTime::from_micros(time.micros()), None);
+        let store = copy_of(&Catalog::new(record));
+        assert_are_new(grow(&store, InitRequest::default(), 1_000));
+    }
+    let copy = copy_of(&backup);
+    let plan = plan(&copy, None, Confirmation::NewClusterId).unwrap();
+    plan.commit(&copy).unwrap();
+    assert_are_new(grow(&copy, InitRequest::default(), 1_000));
+    // One request both begins the generation and adds the tables.
+    let grown = grow(&copy_of(&backup), request_for(id), 1_000);
+    assert!(
+        grown.iter().all(|(_, id)| *id > 10_000_000),
+        "{:?}",
+        grown.first()
+    );
+}
+
+#[test]
+fn id_of_a_dropped_zone_is_not_used_again() {
+    let (store, _) = real_cluster();
+    let with_zones = |zones: u32| InitRequest {
+        settings: flags(json!({ "zones": zones })).config_values(),
+        change_cluster: true,
+        ..InitRequest::default()
+    };
+    init(&store, &with_zones(5)).unwrap();
+    let dropped = catalog(&store).tables().highest_id();
+    init(&store, &with_zones(2)).unwrap();
+    let later = grow(&store, InitRequest::default(), 1);
+    assert!(later.iter().all(|(_, id)| *id > dropped), "{later:?}");
 }
