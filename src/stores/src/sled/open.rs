@@ -231,7 +231,7 @@ fn wait_for_lock(path: &Path, waited: &mut Duration, timeout: Duration) -> Resul
 ///
 /// * `snap.*.generating` is an unfinished snapshot of sled's page table. sled would take it for its
 ///   newest one and find it corrupt. All its data is also in `db`.
-/// * `conf` may be incomplete if there is no `db` and the store was not completely created.
+/// * `conf` may be incomplete if `db` is missing or empty and the store was not completely created.
 ///
 /// See the test `store_opens_after_sled_was_killed_during_creation_or_snapshot`.
 fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
@@ -242,6 +242,9 @@ fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
             // lock is released when `db` is dropped.
             if db.try_lock_exclusive().is_err() {
                 return Ok(true);
+            }
+            if !exists && db.metadata()?.len() == 0 {
+                remove_if_exists(&path.join("conf"))?;
             }
             for file in fs::read_dir(path)? {
                 let file = file?;
@@ -272,18 +275,20 @@ fn initialize(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     if !db.is_empty().map_err(read_error)? || db.tree_count().map_err(read_error)? != 1 {
         check_format(path, db)?;
     }
+    let sync_file = |name| {
+        let file = OpenOptions::new().write(true).open(path.join(name));
+        let synced = file.and_then(|file| file.sync_all());
+        synced.map_err(|error| file_error("write to", path, error))
+    };
+    // sled never syncs `conf`, the file with its settings. It must be on disk while `db` is still
+    // empty, because only then does the next start replace an incomplete one.
+    sync_file("conf")?;
     let row = rows::FORMAT_ROW;
     let record = rows::encode_number(row, rows::FORMAT);
     db.insert(row, record).map_err(read_error)?;
     db.flush().map_err(read_error)?;
-    let sync_file = |name| {
-        let file = OpenOptions::new().write(true).open(path.join(name))?;
-        file.sync_all()
-    };
-    // sled never syncs `conf`, the file with its settings. Both files must be on disk before the
-    // marker says that the store is complete.
-    let synced = sync_file("conf").and_then(|()| sync_file("db"));
-    synced.map_err(|error| file_error("write to", path, error))?;
+    // The row must be on disk before the marker says that the store is complete.
+    sync_file("db")?;
     StoreMarker::new(path).create()?;
     sync_directory(path)
 }

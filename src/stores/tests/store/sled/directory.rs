@@ -124,14 +124,18 @@ fn opening_waits_for_the_lock_until_its_timeout() {
 fn store_opens_after_sled_was_killed_during_creation_or_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
-    // Killed during creation: the settings are incomplete, and there is no database.
-    fs::create_dir_all(path.join("blobs")).unwrap();
-    fs::write(
-        path.join("conf"),
-        "segment_size: 524288\nuse_compression: false\nvers",
-    )
-    .unwrap();
-    put(&open(&path), "a", large_value(1));
+    // Interrupted during creation: the settings are incomplete, and the database is missing. After
+    // a loss of power, it can also be empty.
+    for has_database in [false, true] {
+        let _ = fs::remove_dir_all(&path);
+        fs::create_dir_all(path.join("blobs")).unwrap();
+        let settings = "segment_size: 524288\nuse_compression: false\nvers";
+        fs::write(path.join("conf"), settings).unwrap();
+        if has_database {
+            fs::write(path.join("db"), "").unwrap();
+        }
+        put(&open(&path), "a", large_value(1));
+    }
     // sled was killed while it wrote a snapshot of its page table. It would read this unfinished
     // file first and fail, unless the store removes it.
     for content in ["", "half a snapshot, long enough to be checked"] {
