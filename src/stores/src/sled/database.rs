@@ -665,8 +665,8 @@ impl Database {
         applied.map_err(|error| self.record_write_error(error))
     }
 
-    /// Makes all applied batches durable. `flush` alone is not enough: it calls `sync_file_range`,
-    /// which writes neither the file's metadata nor the disk's cache.
+    /// Makes all applied batches durable. `flush` alone is enough only if each write to the file is
+    /// synced, which `sync_attribute.rs` can't ensure everywhere.
     fn sync(&self) -> Result<(), StoreError> {
         if self.options.skip_sync {
             return Ok(());

@@ -35,6 +35,8 @@ mod overlay;
 mod restore;
 mod rows;
 mod space;
+#[cfg(target_os = "linux")]
+mod sync_attribute;
 
 use std::fmt;
 use std::path::Path;

@@ -28,33 +28,46 @@ use crate::sled::rows::{self, Rows};
 use crate::sled::space::{
     MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_reason, disk_size, free_space,
 };
+#[cfg(target_os = "linux")]
+use crate::sled::sync_attribute;
 
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Whether the files of a database must survive a loss of power.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifetime {
+    Permanent,
+    Temporary,
+}
+
 /// Opens or creates a database, and defragments it if its file is mostly free and the options allow
 /// it.
 pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
-    let database = open_as_it_is(path, options.clone())?;
+    let database = open_as_it_is(path, options.clone(), Lifetime::Permanent)?;
     if !options.defragment || !defragment_if_due(&database)? {
         return Ok(database);
     }
     sync_directory(path)?;
     // The file was replaced, so open the new one. `database` is dropped only afterwards, so that
     // the store stays locked all the time.
-    open_as_it_is(path, options)
+    open_as_it_is(path, options, Lifetime::Permanent)
 }
 
-fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
+fn open_as_it_is(
+    path: &Path,
+    options: SledOptions,
+    lifetime: Lifetime,
+) -> Result<Database, StoreError> {
     check_links(path)?;
     if !StoreMarker::new(path).exists() {
         check_can_create(path, options.create_if_missing)?;
         let _directories =
             NewDirectories::create(path).map_err(|error| file_error("create", path, error))?;
-        return open_files(path, options, false);
+        return open_files(path, options, lifetime, false);
     }
     let old_files = files_in(path).map_err(|error| file_error("read", path, error))?;
-    let result = open_files(path, options, true);
+    let result = open_files(path, options, lifetime, true);
     // Opening creates files, such as a new snapshot of sled's page table, even if it then fails.
     // They get the owner of `db`, so that a command of root does not lock out the store's user.
     for file in files_in(path).unwrap_or_default() {
@@ -67,8 +80,17 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
 
 /// Opens sled and recovers the store. If `exists` is false, the directory has no store yet, and one
 /// is created.
-fn open_files(path: &Path, options: SledOptions, exists: bool) -> Result<Database, StoreError> {
-    let db = open_sled(path, exists, &options)?;
+fn open_files(
+    path: &Path,
+    options: SledOptions,
+    lifetime: Lifetime,
+    exists: bool,
+) -> Result<Database, StoreError> {
+    let db = open_sled(path, exists, &options, lifetime)?;
+    if lifetime == Lifetime::Permanent {
+        #[cfg(target_os = "linux")]
+        sync_attribute::after_open(path).map_err(|error| file_error("sync", path, error))?;
+    }
     if exists {
         check_format(path, &db)?;
     } else {
@@ -82,7 +104,8 @@ pub(crate) fn create_temporary() -> Result<Database, StoreError> {
     let parent = std::env::temp_dir();
     let directory = create_private_directory(&parent, "leasehold-")
         .map_err(|error| file_error("create a directory in", &parent, error))?;
-    let mut database = open(directory.path(), SledOptions::create_if_missing())?;
+    let options = SledOptions::create_if_missing();
+    let mut database = open_as_it_is(directory.path(), options, Lifetime::Temporary)?;
     database.temporary_directory = Some(directory);
     Ok(database)
 }
@@ -113,7 +136,8 @@ pub(crate) fn open_to_read(
     };
     // Errors name the original directory instead of the temporary copy, because the original has
     // the same damage and the same format.
-    let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
+    let opened = open_as_it_is(copy.path(), options, Lifetime::Temporary);
+    let mut database = opened.map_err(|error| match error {
         StoreError::Damaged(reason) => StoreError::Damaged(rename(reason)),
         StoreError::Unavailable(reason) => StoreError::Unavailable(rename(reason)),
         error => error,
@@ -162,13 +186,22 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
 
 /// Opens sled as soon as no other process has the directory open. `exists` is false while the store
 /// is being created.
-fn open_sled(path: &Path, exists: bool, options: &SledOptions) -> Result<GuardedDb, StoreError> {
+fn open_sled(
+    path: &Path,
+    exists: bool,
+    options: &SledOptions,
+    lifetime: Lifetime,
+) -> Result<GuardedDb, StoreError> {
     let mut waited = Duration::ZERO;
     loop {
         let is_locked = remove_leftovers(path, exists)
             .map_err(|error| file_error("remove leftovers in", path, error))?;
         if !is_locked {
             check_space_to_open(options.free_space, path)?;
+        }
+        if lifetime == Lifetime::Permanent {
+            #[cfg(target_os = "linux")]
+            sync_attribute::before_open(path).map_err(|error| file_error("open", path, error))?;
         }
         let error = match GuardedDb::open(path) {
             Ok(db) => return Ok(db),

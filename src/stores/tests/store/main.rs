@@ -12,5 +12,7 @@ mod crash_recovery;
 mod damaged_files;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(target_os = "linux")]
+mod power_loss;
 mod sled;
 mod sync;

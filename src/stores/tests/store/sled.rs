@@ -9,6 +9,8 @@ mod history;
 mod links;
 mod restore;
 mod rows;
+#[cfg(target_os = "linux")]
+mod sync_attribute;
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use leasehold_test_util::database::open_database;
 
 use crate::contract::{bytes, run};
 
-fn options() -> SledOptions {
+pub(crate) fn options() -> SledOptions {
     SledOptions {
         lock_timeout: Duration::from_secs(20),
         ..SledOptions::create_if_missing()
