@@ -12,8 +12,9 @@ use crate::sled::overlay::Overlay;
 use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 
 /// A restore or an import writes its commit once the versions in it reach this size, in bytes. The
-/// limit bounds the memory, because sled keeps data in memory until it is written.
-const IMPORT_COMMIT_BYTES: u64 = 256 << 10;
+/// limit bounds the memory, because sled keeps data in memory until it is written. It is several
+/// segments of sled's file, because each commit ends with syncs of its own.
+const IMPORT_COMMIT_BYTES: u64 = 2 << 20;
 
 /// The rows that are written to sled together, for one transaction, one compaction, or one part of
 /// an import.
