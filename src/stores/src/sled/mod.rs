@@ -37,6 +37,8 @@ mod rows;
 mod space;
 #[cfg(target_os = "linux")]
 mod sync_attribute;
+#[cfg(target_os = "linux")]
+mod sync_filter;
 
 use std::fmt;
 use std::path::Path;
@@ -91,6 +93,12 @@ impl SledStore {
     /// Opens the store in a directory. Creates it if there is none and `options.create_if_missing`
     /// is set. With `options.defragment`, a file that is mostly free is first replaced with a
     /// smaller one.
+    ///
+    /// On Linux, the store's file gets the attribute `S`, so that it survives a loss of power. If
+    /// that is not possible, as on NFS, this installs a seccomp filter that makes sled call
+    /// `fsync`. The process and its children can then no longer gain rights through setuid
+    /// programs, or run 32-bit programs. Mount the file system with the option `sync` to avoid
+    /// the filter.
     ///
     /// # Errors
     /// * [`StoreError::Locked`] if another process uses the directory

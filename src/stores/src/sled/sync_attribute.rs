@@ -22,6 +22,7 @@ use tracing::warn;
 
 use crate::files::sync_directory;
 use crate::sled::directory::BLOBS;
+use crate::sled::sync_filter;
 
 /// The type that `statfs` reports for tmpfs.
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
@@ -55,9 +56,10 @@ pub(crate) fn after_open(directory: &Path) -> io::Result<()> {
     let db = File::options().write(true).open(&path)?;
     if let Err(error) = set_sync_attribute(&db)
         && needs_sync_attribute(&db)?
+        && let Err(filter_error) = sync_filter::install()
     {
         warn!(
-            "a loss of power can damage the store, because {} can't get the attribute S ({error}): mount its file system with the option `sync`, or keep the store on ext4 or XFS and run as its owner",
+            "a loss of power can damage the store, because {} can't get the attribute S ({error}) and no seccomp filter can replace it ({filter_error}): mount its file system with the option `sync`, or keep the store on ext4 or XFS and run as its owner",
             path.display()
         );
     }
