@@ -9,7 +9,11 @@ pub fn with_checksum(content: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the content of a value; `None` if the checksum does not match.
+///
+/// No value is stored without content. Four zero bytes would be a valid checksum of none, but they
+/// are what remains of a big-endian number that is cut short.
 pub(crate) fn without_checksum(value: &[u8]) -> Option<&[u8]> {
     let (content, sum) = value.split_last_chunk::<CHECKSUM_BYTES>()?;
-    (crc32fast::hash(content).to_le_bytes() == *sum).then_some(content)
+    let is_intact = !content.is_empty() && crc32fast::hash(content).to_le_bytes() == *sum;
+    is_intact.then_some(content)
 }

@@ -223,6 +223,25 @@ fn small_value_with_another_length_is_refused_unless_it_is_damaged() {
 }
 
 #[test]
+fn value_that_is_cut_to_four_zero_bytes_is_damaged() {
+    for key in [
+        "lease/beat",
+        "lease/done",
+        "lease/epoch",
+        "lease/reach",
+        "lease/waits",
+        "outage/last",
+        "scenario/progress",
+    ] {
+        let (store, _) = real_cluster();
+        put(&store, key.as_bytes(), &[0; 4]);
+        let report = verify(&store, DEFAULT_MAX_SKEW).unwrap();
+        assert_eq!(report.damage.len(), 1, "{key}");
+        assert!(start(&store).is_ok(), "{key}");
+    }
+}
+
+#[test]
 fn open_outage_with_an_unknown_field_or_cause_is_refused() {
     for (known, unknown, is_listed) in [
         ("is_measured", "is_averaged", true),
