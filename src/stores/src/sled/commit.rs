@@ -16,6 +16,10 @@ use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 /// segments of sled's file, because each commit ends with syncs of its own.
 const IMPORT_COMMIT_BYTES: u64 = 2 << 20;
 
+/// It also writes its commit at this number of versions, because small ones take far more memory
+/// than their bytes.
+const IMPORT_COMMIT_VERSIONS: usize = 4_096;
+
 /// The rows that are written to sled together, for one transaction, one compaction, or one part of
 /// an import.
 #[derive(Debug, Default)]
@@ -73,7 +77,7 @@ impl Commit {
 
     /// Whether an import must write this commit before it adds more.
     pub(crate) fn is_full(&self) -> bool {
-        self.version_bytes >= IMPORT_COMMIT_BYTES
+        self.version_bytes >= IMPORT_COMMIT_BYTES || self.versions.len() >= IMPORT_COMMIT_VERSIONS
     }
 
     pub(crate) fn set_compacted(&mut self, revision: Revision) {
