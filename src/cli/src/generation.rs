@@ -31,7 +31,7 @@ impl GenerationArgs {
     /// leases, and which assumption about the old lease interval that time is based on.
     pub(crate) fn describe_wait(&self, wait: Duration) -> String {
         let wait = format!(
-            "New leases wait for {} after the start of a driver",
+            "Once a driver has become active, new leases wait for about {}",
             duration_text(Duration::from_secs(wait.as_secs()))
         );
         match self.longest_lease {
@@ -40,7 +40,7 @@ impl GenerationArgs {
                 duration_text(interval)
             ),
             None => format!(
-                "{wait}, until the longest\npossible leases have expired. --longest-lease shortens the wait."
+                "{wait},\nuntil the longest possible leases have expired. --longest-lease shortens that."
             ),
         }
     }
@@ -61,8 +61,8 @@ pub(crate) fn describe_known_nodes(
     };
     let text = wrapped_text(&format!(
         "The cluster expects these nodes: {}. If some are gone, the partitions that have no other \
-         replica stay unserved {wait}. The log of the driver then names those nodes. Run this for \
-         each:",
+         replica stay unserved {wait}. The log of the driver then names those nodes. To remove one \
+         that is gone, run:",
         nodes.join(", ")
     ));
     Some(format!(

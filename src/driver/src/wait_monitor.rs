@@ -103,7 +103,9 @@ impl WaitMonitor {
             && !wait.remaining.is_zero()
         {
             self.reported_until = step.now + wait.remaining;
-            step.recorder.outages.record_wait(time.time());
+            let is_new_generation = step.unknown_leases.earlier_lease.is_some();
+            let outages = &mut step.recorder.outages;
+            outages.record_wait(time.time(), is_new_generation);
             step.emit(DriverEvent::WaitingForLostLeases(wait));
         }
     }

@@ -171,7 +171,7 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         "--longest-lease",
         "20s",
     ];
-    assert!(stderr_of(".", 0, &init).contains("wait for 150s"));
+    assert!(stderr_of(".", 0, &init).contains("wait for about 150s"));
     let driver = Instance::start(&["--store", "sled", "--data", &restored]);
     let _node = Node::start(&driver, "c", &[]);
     driver.until("it says why it grants nothing", |status| {
@@ -179,6 +179,29 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
             .error
             .as_ref()
             .is_some_and(|error| error.contains("previous generation"))
+    });
+}
+
+#[test]
+fn outage_after_a_restore_names_the_flag_that_has_set_its_wait() {
+    let folder = tempfile::tempdir().unwrap();
+    let [restored, backup] =
+        ["restored", "backup"].map(|name| folder.path().join(name).display().to_string());
+    let lost = Instance::start(&[]);
+    let node = Node::start(&lost, "a", &[]);
+    lost.until_held();
+    leasehold(".", &["backup", &backup, "--url", &lost.url]).quiet_stdout();
+    drop((node, lost));
+    // The outage begins when the leases of the backup have expired.
+    std::thread::sleep(std::time::Duration::from_millis(2_500));
+
+    leasehold(".", &["restore", &backup, "--data", &restored, "--yes"]).expect_code(0);
+    let driver = Instance::start(&["--store", "sled", "--data", &restored]);
+    let _node = Node::start(&driver, "a", &[]);
+    wait_until("the outage names the flag", || {
+        let explain = ["outages", "--url", &driver.url, "--explain", "1"];
+        let timeline = leasehold(".", &explain).stdout_text();
+        timeline.contains("longest-lease")
     });
 }
 

@@ -17,6 +17,7 @@ use crate::outages::outage::{OutageCause, OutageStep, StepKind};
 pub(super) enum StepSetting {
     Detection,
     LeaseInterval,
+    LongestLease,
     MaxSkew,
     Takeover,
     Tick,
@@ -309,6 +310,7 @@ impl Evidence {
                 let value = Some(timings.lease_interval);
                 ("lease-interval", value, ignite.rest_of_lease)
             }
+            StepSetting::LongestLease => ("longest-lease", None, &[][..]),
             StepSetting::MaxSkew => ("max-skew", Some(timings.max_skew), ignite.skew),
             StepSetting::Takeover => ("takeover", Some(timings.takeover), &[][..]),
             StepSetting::Tick => ("tick", Some(timings.tick), ignite.negotiation),

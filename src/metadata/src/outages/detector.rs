@@ -19,7 +19,7 @@ use leasehold_format::model::topology::{Assignments, Topology};
 
 use crate::catalog::rules::Model;
 use crate::catalog::timings::Timings;
-use crate::outages::causes::Symptom;
+use crate::outages::causes::{StepSetting, Symptom};
 use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL};
 use crate::outages::gaps::{Gaps, SpanId};
 use crate::outages::lapses::{Groups, Lapse, WatchedLeases, latest_expirations};
@@ -171,9 +171,15 @@ impl OutageDetector {
     }
 
     /// Records that new leases wait, because nodes may hold leases that the driver does not know.
-    pub fn record_wait(&mut self, now: ClusterTime) {
+    /// In a new generation of the cluster, `--longest-lease` has set the length of that wait.
+    pub fn record_wait(&mut self, now: ClusterTime, is_new_generation: bool) {
+        let setting = if is_new_generation {
+            StepSetting::LongestLease
+        } else {
+            StepSetting::LeaseInterval
+        };
         for outage in self.open.values_mut() {
-            outage.record_wait(&self.evidence, now);
+            outage.record_wait(&self.evidence, now, setting);
         }
     }
 

@@ -266,10 +266,14 @@ impl OpenOutage {
         }
     }
 
-    pub(super) fn record_wait(&mut self, evidence: &Evidence, now: ClusterTime) {
+    pub(super) fn record_wait(
+        &mut self,
+        evidence: &Evidence,
+        now: ClusterTime,
+        setting: StepSetting,
+    ) {
         let text = "new leases waited until any lost ones had expired";
-        let setting = Some(StepSetting::LeaseInterval);
-        let step = evidence.step(now, StepKind::WaitForLostLeases, text, setting);
+        let step = evidence.step(now, StepKind::WaitForLostLeases, text, Some(setting));
         self.record.add_step(step);
     }
 
