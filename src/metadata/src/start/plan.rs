@@ -355,11 +355,8 @@ fn change_record(
 /// this configuration.
 fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
     let mut notes = Vec::new();
-    if old.record().kind == ClusterKind::Simulated {
-        notes.push(
-            "the simulated cluster becomes a real one, so `run` can no longer continue it"
-                .to_owned(),
-        );
+    if old.record().kind != ClusterKind::Real {
+        notes.push("the cluster becomes a real one, so `run` can no longer continue it".to_owned());
     }
     if old.record().settings.operations_from != ClusterTime::ZERO {
         notes.push("ending the stored scenario: real processes don't run it".to_owned());

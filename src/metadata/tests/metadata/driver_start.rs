@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_metadata::config::{Settings, Surroundings};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::COPY_KEY;
@@ -183,6 +184,18 @@ fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
     let catalog = catalog(&store);
     assert_eq!(catalog.members().count(), 0);
     assert_eq!(catalog.record().settings.operations_from, ClusterTime::ZERO);
+}
+
+#[test]
+fn driver_says_that_an_imported_cluster_becomes_real() {
+    let (store, _) = real_cluster();
+    let import = Catalog::new(ClusterRecord {
+        kind: ClusterKind::Imported,
+        ..catalog(&store).record().clone()
+    });
+    put(&store, RECORD_KEY, import.encoded());
+    let notes = start(&store, json!({})).unwrap().notes;
+    assert!(notes.concat().contains("becomes a real one"), "{notes:?}");
 }
 
 #[test]
