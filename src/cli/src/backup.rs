@@ -439,7 +439,7 @@ impl Restore {
             (_, "store") => {
                 format!("{contents}\ncontinue with `leasehold init --change-cluster{place}`\n")
             }
-            _ => format!("{contents}; continue with `leasehold run{place}`\n"),
+            _ => format!("{contents}\ncontinue with `leasehold run{place}`\n"),
         })
     }
 

@@ -21,8 +21,7 @@ pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor, 
 pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
-use leasehold_text::wrap::wrapped_message;
-pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_text};
+pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_message, wrapped_text};
 use serde::Serialize;
 use serde_json::Value;
 

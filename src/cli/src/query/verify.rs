@@ -16,7 +16,7 @@ use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_stores::backup::{RESTORE_ADVICE, export};
 use leasehold_stores::sled::REPAIR_ADVICE;
 
-use crate::output::{CommandError, count, counted, print_with, write_json};
+use crate::output::{CommandError, count, counted, print_with, wrapped_message, write_json};
 use crate::query::{DataArgs, OpenStoreError};
 
 /// Check all stored data for damage
@@ -133,7 +133,7 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
             (None, Some(key)) => format!("{key}: "),
             (None, None) => String::new(),
         };
-        writeln!(out, "{place}{}", finding.what)?;
+        writeln!(out, "{}", wrapped_message(&(place + &finding.what)))?;
     }
     let more = report.damaged.saturating_sub(report.damage.len() as u64);
     if more > 0 {

@@ -53,7 +53,7 @@ impl CommitLog {
             StoreError::Damaged(Reason::new(
                 kind,
                 format!(
-                    "{} {what}: restore a backup. To continue without the lost revisions, delete both it and {}",
+                    "{} {what}: restore a backup. To continue without the lost revisions, make sure that both it and {} are deleted",
                     path.display(),
                     revision_file.display()
                 ),

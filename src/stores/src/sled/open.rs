@@ -167,7 +167,7 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
         files => files.map_err(|error| file_error("read", path, error))?,
     };
     if !create_if_missing {
-        return Err(no_store("the directory contains none"));
+        return Err(no_store("the file leasehold.store is missing"));
     }
     for file in files {
         let file = file.map_err(|error| file_error("read", path, error))?;

@@ -187,7 +187,7 @@ pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
             "the driver is starting on its cluster already; nothing was changed".to_owned()
         }
         None => {
-            "this is a simulated cluster of `leasehold run`: stop it, or choose another".to_owned()
+            "this is a simulated cluster of `leasehold run`; nothing was changed. Choose another directory with --data".to_owned()
         }
     })
 }
