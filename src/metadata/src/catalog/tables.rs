@@ -152,8 +152,8 @@ impl Tables {
     /// Skips the ids that the cluster may have given out after this copy of its tables was made. A
     /// service keeps its data under those ids, so a new table must not get one.
     ///
-    /// The same backup can be restored twice, and the first restored cluster gives out ids too. So
-    /// the number of skipped ids grows with `time`, the time of the restore, and wraps around about
+    /// A backup can be restored twice, and the first restored cluster gives out ids too. So the
+    /// number of skipped ids grows with `time`, the time of the restore, and wraps around about
     /// every 40 minutes.
     pub fn skip_ids(&mut self, time: WallTime) {
         let moved = time.millis().wrapping_mul(SKIPPED_IDS_PER_MILLISECOND);

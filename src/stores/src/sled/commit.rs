@@ -16,8 +16,8 @@ use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 /// segments of sled's file, because each commit ends with syncs of its own.
 const IMPORT_COMMIT_BYTES: u64 = 2 << 20;
 
-/// It also writes its commit at this number of versions, because small ones take far more memory
-/// than their bytes.
+/// A restore or an import writes its commit at the latest when it has this many versions, because
+/// small versions take far more memory than their bytes.
 const IMPORT_COMMIT_VERSIONS: usize = 4_096;
 
 /// The rows that are written to sled together, for one transaction, one compaction, or one part of

@@ -14,7 +14,7 @@ use thiserror::Error;
 use crate::records::keys::RecordError;
 
 /// The formats whose figures are in the fixed parts, in their stored order. The figures of any
-/// further format belong into an added field.
+/// further format belong in an added field.
 pub(super) const STORED_FORMATS: [Format; 3] = [Format::Naive, Format::Compact, Format::Columnar];
 
 /// Why a size record, a pack or a bucket can't be decoded, although its checksum is right.
