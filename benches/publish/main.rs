@@ -45,6 +45,8 @@ fn main() -> ExitCode {
         .partition(|argument| argument.starts_with('-'));
     let has_flag = |flag: &str| flags.iter().any(|given| given == flag);
     let mut outputs: Outputs = serde_json::from_slice(&fs::read(RESULTS).unwrap()).unwrap();
+    // This comes first, so that `cargo test` also checks that the origin can be read.
+    let origin = Origin::current();
     // `cargo test` does not pass this flag.
     if !has_flag("--bench") {
         return check_document(&outputs);
@@ -59,7 +61,7 @@ fn main() -> ExitCode {
     }
     let mut failed = Vec::new();
     if !has_flag("--stored") {
-        failed = measure(&names, &mut outputs);
+        failed = measure(&names, &origin, &mut outputs);
     }
     if !failed.is_empty() {
         let failed = failed.join(" ");
@@ -73,10 +75,9 @@ fn main() -> ExitCode {
 
 /// Runs the measurements with these names, or all, and stores their outputs and charts. Returns
 /// those that have failed.
-fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
+fn measure(names: &[String], origin: &Origin, outputs: &mut Outputs) -> Vec<&'static str> {
     let mut selected = ALL.to_vec();
     selected.retain(|(name, _)| names.is_empty() || names.iter().any(|given| given == name));
-    let origin = Origin::current();
     let (mut charts, mut failed) = (Vec::new(), Vec::new());
     for (index, (name, measurement)) in selected.iter().enumerate() {
         eprintln!(
@@ -85,7 +86,7 @@ fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
             selected.len(),
             measurement.command()
         );
-        let Some(output) = measurement.run(&origin) else {
+        let Some(output) = measurement.run(origin) else {
             failed.push(*name);
             continue;
         };

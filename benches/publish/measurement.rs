@@ -88,7 +88,8 @@ pub struct Origin {
     pub date: String,
     /// The model of the processor.
     pub processor: String,
-    /// The number of its cores that a program may use.
+    /// The number of its cores that a program may use. The report of `compare` lacks it.
+    #[serde(default)]
     pub cores: usize,
 }
 
