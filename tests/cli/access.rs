@@ -1,6 +1,8 @@
 //! The roles of clients, and the rotation of tokens. `tls.rs` has the same for certificates.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use leasehold::{BearerTokens, Tls};
@@ -98,7 +100,7 @@ fn refusals_name_the_role_and_the_log_names_the_client() {
 }
 
 #[test]
-fn server_and_client_follow_a_token_file_and_ignore_an_invalid_one() {
+fn server_and_client_follow_a_token_file() {
     let directory = token_files();
     let file = directory.path().join("node");
     let node = Node::start_at(
@@ -118,15 +120,64 @@ fn server_and_client_follow_a_token_file_and_ignore_an_invalid_one() {
             .map(|client| status(client, "get", &node.url(), "/metrics"))
     };
     assert_eq!(statuses(), [200, 401, 200]);
-    fs::write(&file, "secr").unwrap();
+    fs::write(&file, token("node") + "\nsecr").unwrap();
     node.until("a warning", |line| {
-        line.to_string().contains("previous ones stay in use")
+        line.to_string()
+            .contains("line 2 does not begin with a token")
     });
     assert_eq!(statuses(), [200, 401, 200]);
     fs::write(&file, ["node", "new"].map(token).join("\n")).unwrap();
     wait_until("both tokens are valid", || statuses() == [200; 3]);
     fs::write(&file, token("new")).unwrap();
     wait_until("the old token is refused", || statuses() == [401, 200, 200]);
+}
+
+#[test]
+fn last_token_stops_working_however_it_is_removed() {
+    let directory = token_files();
+    let driver = format!("driver {SMALL_CLUSTER} --admin-token-file admin");
+    let (_process, url, _) = start_run(&mut command(directory.path(), &driver));
+    let file = directory.path().join("admin");
+    let admin = client("admin");
+    let read_status = || status(&admin, "get", &url, "/v1/status");
+    let commented = format!("# {}", token("admin"));
+    // `None` deletes the file.
+    for contents in [Some(""), Some(&*commented), Some("short"), None] {
+        fs::write(&file, token("admin")).unwrap();
+        wait_until("the token is valid", || read_status() == 200);
+        let mut events = admin.get(&url.parse().unwrap(), "/v1/events").unwrap();
+        match contents {
+            Some(contents) => fs::write(&file, contents).unwrap(),
+            None => fs::remove_file(&file).unwrap(),
+        }
+        wait_until("the token is refused", || read_status() == 401);
+        // It returns when the server ends the stream.
+        std::io::copy(&mut events, &mut std::io::sink()).unwrap();
+        // A server without a valid token must not become one that needs no token.
+        let anonymous = ureq::get(format!("{url}/v1/status")).call();
+        assert!(matches!(anonymous, Err(ureq::Error::StatusCode(401))));
+    }
+}
+
+#[test]
+fn request_that_waits_for_its_body_ends_when_its_token_is_removed() {
+    let directory = token_files();
+    let driver = format!("driver {SMALL_CLUSTER} --admin-token-file admin");
+    let driver = BackgroundProcess::start(&mut command(directory.path(), &driver));
+    let url = driver.wait_for_log("listening on ");
+    let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let head = format!(
+        "POST /v1/tables HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\n\
+         Content-Length: 2\r\n\r\n",
+        token("admin")
+    );
+    stream.write_all(head.as_bytes()).unwrap();
+    driver.wait_for_log("request authorized");
+    fs::write(directory.path().join("admin"), token("other")).unwrap();
+    let mut status_line = [0; 12];
+    stream.read_exact(&mut status_line).unwrap();
+    assert_eq!(String::from_utf8_lossy(&status_line), "HTTP/1.1 401");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{eventually, wait_until};
 
 use crate::support::command::{leasehold, stderr_of};
+use crate::support::owner::as_owner;
 use crate::support::processes::{Instance, Node};
 
 #[test]
@@ -20,6 +21,7 @@ fn settings_of_a_starting_driver_reach_the_active_one_and_stay() {
     let _standby =
         Instance::start(&[&arguments[..], &["--retain", "7d", "--max-skew", "100ms"]].concat());
     ureq::post(format!("{}/v1/snapshot", active.url))
+        .header("authorization", as_owner(&active.url))
         .send("{}")
         .unwrap();
     active.create_tables(1);
@@ -65,7 +67,9 @@ fn change_on_a_stalled_etcd_fails_and_is_not_made_later() {
     let driver = Instance::start(&["--store", &etcd.address("stalled")]);
     driver.until("it has started", |status| status.tables == 8);
     etcd.signal_member(0, "STOP");
-    let result = ureq::post(format!("{}/v1/tables", driver.url)).send(r#"{"count": 5}"#);
+    let result = ureq::post(format!("{}/v1/tables", driver.url))
+        .header("authorization", as_owner(&driver.url))
+        .send(r#"{"count": 5}"#);
     assert!(
         matches!(result, Err(ureq::Error::StatusCode(503))),
         "{result:?}"
@@ -262,7 +266,8 @@ fn table_that_etcd_cannot_take_is_refused_with_the_limit() {
     drop(etcd.open("warm"));
     let driver = Instance::start(&["--store", &etcd.address("large")]);
     let _node = Node::start(&driver, "a", &[]);
-    let request = ureq::post(format!("{}/v1/tables", driver.url));
+    let request = ureq::post(format!("{}/v1/tables", driver.url))
+        .header("authorization", as_owner(&driver.url));
     let request = request.config().http_status_as_error(false).build();
     let mut response = request.send(r#"{"partitions": 100000}"#).unwrap();
     let body = response.body_mut().read_to_string().unwrap();

@@ -57,6 +57,10 @@ mod output_files;
 #[cfg(target_os = "linux")]
 mod overload;
 mod own_codec;
+#[cfg(target_os = "linux")]
+mod owner;
+#[cfg(target_os = "linux")]
+mod plain_text;
 mod plan;
 mod plan_verdict;
 mod queries;

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use crate::support::PROGRAM;
 use crate::support::command::{run_command, stdout_of};
+use crate::support::stall::repeat_if_stalled;
 
 /// The first code block in a language.
 fn code_block(language: &str) -> &'static str {
@@ -38,6 +39,39 @@ fn systemd_units_are_valid() {
             ]
             .concat(),
         );
+    }
+}
+
+/// Runs the commands that systemd runs before and after each process.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn systemd_units_restart_at_once_and_pause_only_after_a_short_life() {
+    let document = include_str!("../../docs/OPERATIONS.md");
+    for unit in document.split("```ini\n").skip(1) {
+        let setting = |name: &str| {
+            let mut lines = unit.lines().take_while(|line| *line != "```");
+            let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+            value.unwrap()
+        };
+        assert_eq!(setting("RestartSec"), "100ms");
+        assert_eq!(setting("StartLimitIntervalSec"), "0");
+        let folder = tempfile::tempdir().unwrap();
+        let directory = format!("/run/{}", setting("RuntimeDirectory"));
+        let output_after = |life: &str| {
+            let script = format!(
+                "{}; {life}; {}",
+                setting("ExecStartPre"),
+                setting("ExecStopPost")
+            );
+            let script = script
+                .replace(&directory, ".")
+                .replace("-exec", "-exec echo");
+            let mut shell = Command::new("sh");
+            let output = run_command(shell.args(["-c", &script]).current_dir(&folder));
+            output.expect_code(0).both_outputs()
+        };
+        assert_eq!(output_after("sleep 1.1"), "");
+        repeat_if_stalled(|| assert_eq!(output_after("true"), "sleep 1\n"));
     }
 }
 

@@ -8,6 +8,7 @@ use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::command::{command, json_of, wait_for_outcome};
+use crate::support::owner::as_owner;
 use crate::support::processes::{Instance, Node, are_leases_held};
 use crate::support::reports::assert_load_is_judged;
 use crate::support::server::serve_simulation;
@@ -116,6 +117,7 @@ fn each_row_is_counted_once_during_a_drain() {
     replay.write_rows();
     wait_until("the first rows are counted", || counted(&nodes) == 1_000);
     ureq::post(format!("{}/v1/nodes/node2/drain", instance.url))
+        .header("authorization", as_owner(&instance.url))
         .send_empty()
         .unwrap();
     let mut has_hot_key = false;
@@ -231,6 +233,7 @@ fn errors_and_signals_end_the_command_with_a_summary() {
     replay.write_rows();
     wait_until("the rows are counted", || counted(&nodes) == 4_000);
     ureq::delete(format!("{}/v1/tables/8", instance.url))
+        .header("authorization", as_owner(&instance.url))
         .call()
         .unwrap();
     wait_until("its leases have expired", || {

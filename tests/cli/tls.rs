@@ -1,18 +1,5 @@
 //! TLS between commands, instances and nodes.
 
-use crate::support::command::assert_output;
-
-#[test]
-fn plain_text_beyond_loopback_warns() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path();
-    std::fs::write(path.join("token"), "0123456789abcdef").unwrap();
-    let run = "run --store memory --tables 1 --speed max --for 1s --listen 0.0.0.0:0";
-    assert_output(path, 0, &format!("{run} --token-file token"), "plain text");
-    let query = "sizes --url http://0.0.0.0:1 --token-file token";
-    assert_output(path, 1, query, "plain text");
-}
-
 mod enabled {
     use std::net::TcpStream;
     use std::path::Path;
@@ -23,6 +10,7 @@ mod enabled {
     use leasehold_test_util::{TIMEOUT, wait_until};
     use tempfile::TempDir;
 
+    use crate::support::background::BackgroundProcess;
     use crate::support::command::{assert_output, command};
     use crate::support::flags::SMALL_CLUSTER;
     use crate::support::processes::{Node, start_run};
@@ -233,6 +221,33 @@ mod enabled {
             let client = BlockingHttpClient::new(None, &load(path, name), TIMEOUT).unwrap();
             assert_role_on_every_route(&client, role, &url);
         }
+    }
+
+    #[test]
+    #[ignore = "needs openssl"]
+    fn open_connection_ends_only_when_its_authority_is_removed() {
+        let directory = certificates();
+        let path = directory.path();
+        let [own, other] = ["ca.pem", "other-ca.pem"]
+            .map(|name| std::fs::read_to_string(path.join(name)).unwrap());
+        let trusted = path.join("trusted.pem");
+        std::fs::write(&trusted, own.clone() + &other).unwrap();
+        let server = flags("server").replace("ca.pem", "trusted.pem");
+        let driver = format!("driver {SMALL_CLUSTER} --client-cert-auth {server}");
+        let driver = BackgroundProcess::start(&mut command(path, &driver));
+        let url = driver.wait_for_log("listening on ");
+        let [kept, removed] = ["reader", "stranger"]
+            .map(|name| BlockingHttpClient::new(None, &load(path, name), TIMEOUT).unwrap());
+        let mut events = removed.get(&url.parse().unwrap(), "/v1/events").unwrap();
+        // The client keeps this connection for its next request.
+        let read_status =
+            || std::io::read_to_string(kept.get(&url.parse().unwrap(), "/v1/status").unwrap());
+        read_status().unwrap();
+
+        std::fs::write(&trusted, own).unwrap();
+        // It returns when the server ends the stream.
+        std::io::copy(&mut events, &mut std::io::sink()).unwrap();
+        read_status().unwrap();
     }
 
     #[test]

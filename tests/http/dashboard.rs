@@ -443,12 +443,19 @@ fn page_shows_the_load_and_the_hottest_tables() {
 #[cfg(unix)]
 #[ignore = "needs chromedriver"]
 fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
+    use crate::support::owner::owner_file;
     use crate::support::processes::{Instance, Node};
 
     let browser = Browser::open();
     let driver = Instance::start(&["--lease-interval", "30s"]);
+    // The driver's user can read without a token, and the driver's link allows changes too.
     browser.visit(&driver.url);
     browser.wait(&format!("{} === 'Waiting for nodes'", text("health")));
+    assert_eq!(browser.value(&is_visible("create")), false);
+    let link = format!("file://{}", owner_file(&driver.url, "html").display());
+    browser.visit(&link);
+    browser.wait("document.documentElement.dataset.access === 'full'");
+    assert_eq!(browser.value("location.href"), format!("{}/", driver.url));
     let names = ["storage-7.eu-west-1.internal.example.org", "b", "a"];
     let nodes = names.map(|name| Node::start(&driver, name, &[]));
     browser.wait(&format!(

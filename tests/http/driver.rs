@@ -10,6 +10,7 @@ use leasehold_test_util::{eventually, wait_until};
 use serde_json::json;
 
 use crate::client::{assert_errors, call, get};
+use crate::support::owner::as_owner;
 use crate::support::processes::{Instance, Node};
 use crate::support::server::{TestServer, serve_simulation};
 use crate::support::slow_clients::{connect, repeated_request};
@@ -26,9 +27,13 @@ fn simulated_cluster_refuses_nodes_and_driver_refuses_faults() {
         json!({"do": "pause-node", "node": "a", "for": "1s"}),
         json!({"do": "crash-driver"}),
     ] {
-        let response = call(&driver.url, "POST", "/v1/operations", &fault.to_string());
-        assert_eq!(response.status, 409, "{response:?}");
-        assert!(response.body.contains("real processes"), "{response:?}");
+        let request = ureq::post(format!("{}/v1/operations", driver.url))
+            .header("authorization", as_owner(&driver.url));
+        let request = request.config().http_status_as_error(false).build();
+        let mut response = request.send_json(fault).unwrap();
+        let body = response.body_mut().read_to_string().unwrap();
+        assert_eq!(response.status(), 409, "{body}");
+        assert!(body.contains("real processes"), "{body}");
     }
 }
 

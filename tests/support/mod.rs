@@ -13,6 +13,7 @@ pub mod folders;
 pub mod ignite;
 pub mod live;
 pub mod load;
+pub mod owner;
 pub mod processes;
 pub mod reports;
 pub mod roles;
@@ -38,7 +39,9 @@ pub fn program() -> Command {
         static CAUGHT: std::sync::Once = std::sync::Once::new();
         CAUGHT.call_once(catch_ignored_signals);
     }
-    Command::new(PROGRAM)
+    let mut command = Command::new(PROGRAM);
+    command.env("XDG_STATE_HOME", owner::STATE_HOME);
+    command
 }
 
 /// Under `nohup` or in the background of a script, the tests ignore SIGHUP or SIGINT, and the

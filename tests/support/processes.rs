@@ -10,6 +10,7 @@ use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 
 use super::command::{command, run_command};
+use super::owner::as_owner;
 
 /// Short timings keep the tests fast.
 const SCENARIO: &str = "
@@ -159,6 +160,7 @@ impl Instance {
     pub fn create_tables(&self, count: u32) {
         let body = json!({"count": count}).to_string();
         ureq::post(format!("{}/v1/tables", self.url))
+            .header("authorization", as_owner(&self.url))
             .send(body)
             .unwrap();
     }
@@ -177,7 +179,10 @@ impl Instance {
         let before = eventually("the lease is accepted", || holder().ok_or("not yet"));
         let other = if before == "node1" { "node2" } else { "node1" };
         let body = json!({"candidate": other}).to_string();
-        ureq::post(format!("{url}/stop")).send(body).unwrap();
+        ureq::post(format!("{url}/stop"))
+            .header("authorization", as_owner(&self.url))
+            .send(body)
+            .unwrap();
         let after = eventually("another node has the lease", || {
             let now = holder().filter(|now| *now != before);
             now.ok_or_else(|| format!("{before} still has it"))

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_daemon::recovery::store_path;
+use leasehold_daemon::recovery::{close_to_other_users, store_path};
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::DurationExt;
@@ -32,6 +32,7 @@ use serde_json::json;
 use crate::args::files::NamedFiles;
 use crate::args::shell;
 use crate::args::store::EtcdSource;
+use crate::args::tls::TransportArgs;
 use crate::backup_contents::{Contents, CopyProgress, Unusable};
 use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::input::Input;
@@ -324,6 +325,8 @@ pub(crate) struct Restore {
     data: PathBuf,
     #[command(flatten)]
     etcd: EtcdSource,
+    #[command(flatten)]
+    transport: TransportArgs,
     /// Confirm that all drivers of the cluster are stopped, so that the command does not ask
     #[arg(long, short)]
     yes: bool,
@@ -361,7 +364,7 @@ impl Restore {
         }
         // For etcd the backup is first restored into a temporary directory, so that a damaged one
         // writes nothing.
-        let etcd = self.etcd.open()?;
+        let etcd = self.etcd.open(self.transport)?;
         if let Some((etcd, address)) = etcd.as_ref().zip(self.etcd.address()) {
             check_not_nested(&**etcd).context(address)?;
         }
@@ -532,6 +535,12 @@ impl NewDataDirectory {
     /// Gives the store its final name and syncs the directory.
     pub(crate) fn finish(self) -> Result<(), CommandError> {
         let name = &self.data.display();
+        // The store has the contents of a backup or a dump, which other users can't read either.
+        if let Err(error) = close_to_other_users(self.temp_directory.path()) {
+            output::warn(format!(
+                "other users may be able to read the store in {name}: {error}. Restrict it with chmod"
+            ));
+        }
         rename_closed_store(&self.store(), &store_path(&self.data)).context(name)?;
         give_to_owner_of_parent(&store_path(&self.data));
         drop(self.temp_directory);

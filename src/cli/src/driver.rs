@@ -12,6 +12,7 @@ use leasehold_daemon::driver::DriverRuntime;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
+use leasehold_daemon::recovery::close_to_other_users;
 use leasehold_daemon::state_machine::StateMachine;
 use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
@@ -26,8 +27,9 @@ use crate::args::ProtocolArgs;
 use crate::args::shell::flag;
 use crate::args::user_settings::UserSettings;
 use crate::output::{CommandError, counted, print_message, warn};
+use crate::owner_token::OwnerFiles;
 use crate::repeated_warnings::RepeatedWarnings;
-use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
+use crate::service::{ServiceArgs, ServiceContext, check_new_cluster, check_real_settings};
 
 const REAL_TIME: Speed = Speed::Times(1.0);
 
@@ -43,12 +45,16 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// The tables, nodes and settings are kept in the store. If you give a setting here, it replaces
 /// the stored value for all drivers. If the store has no cluster yet, the driver waits until you
 /// run `leasehold init`. With --store memory, the driver creates the cluster itself.
+///
+/// Changes and backups need an admin token. Without --admin-token-file, the driver creates one that
+/// only your user can read, and your commands on this machine find it by themselves.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold driver                           the only driver, on sled
   leasehold driver --config leasehold.toml   settings from a file
-  leasehold driver --store etcd://10.0.0.1,10.0.0.2,10.0.0.3/prod \\
-      --listen 0.0.0.0:7117 --token-file token
+  leasehold driver --store etcd://10.0.0.1,10.0.0.2,10.0.0.3/prod
+
+To serve other machines, a driver needs tokens and TLS: see docs/OPERATIONS.md.
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
 colours in log lines.")]
@@ -88,6 +94,12 @@ impl DriverArgs {
             check_new_cluster(&given, Surroundings::REAL)
         })?;
         context.access.allow_nodes = true;
+        let owner_files = self.close_to_strangers(&mut context);
+        let print_owner_files = || {
+            if let Some(files) = &owner_files {
+                print_message(&files.describe());
+            }
+        };
         let _instance_file = self.service.write_instance_file(&mut context)?;
         let is_shared = context.store.is_shared;
         if is_in_memory {
@@ -110,6 +122,7 @@ impl DriverArgs {
                     || (is_shared && matches!(error, StartError::Record(_))) =>
             {
                 print_message(&format!("listening on {}", context.url));
+                print_owner_files();
                 warn(format!(
                     "the driver waits, because {error}. Its store is {}",
                     context.store_kind
@@ -153,6 +166,7 @@ impl DriverArgs {
         print_message(&format!(
             "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));
+        print_owner_files();
         if catalog.members().names().is_empty() {
             let flags = flag("driver", url) + &self.service.access.node_flags();
             print_message(&format!(
@@ -178,6 +192,38 @@ impl DriverArgs {
         // A real driver logs every warning, even a repeated one, so it passes a `RepeatedWarnings`
         // that counts nothing.
         context.run(event_loop, view, &RepeatedWarnings::default(), false)
+    }
+
+    /// Keeps other users of this machine away from the server and the store, and creates an admin
+    /// token if the user has given none. A failure is only a warning, because leases would expire
+    /// if it stopped a restart.
+    fn close_to_strangers(&self, context: &mut ServiceContext) -> Option<OwnerFiles> {
+        context.access.is_real = true;
+        let data = self.service.directory();
+        if let Some(data) = data
+            && let Err(error) = close_to_other_users(data)
+        {
+            warn(format!(
+                "other users may be able to read the store in {}: {error}. Restrict it with chmod",
+                data.display()
+            ));
+        }
+        if context.access.admin_tokens.is_some() {
+            return None;
+        }
+        match OwnerFiles::create(&context.url, data) {
+            Ok((files, token)) => {
+                context.access.owner_token = Some(token);
+                Some(files)
+            }
+            Err(error) => {
+                warn(format!(
+                    "can't create an admin token: {error}. To change the cluster or to take a \
+                     backup, start the driver with --admin-token-file"
+                ));
+                None
+            }
+        }
     }
 }
 

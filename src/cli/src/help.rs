@@ -124,7 +124,7 @@ fn without_etcd_examples(examples: &str) -> String {
 /// Shortens `run --help`. It only names the flags for tokens and TLS, which few simulations need,
 /// and has only the first sentence of most settings. The manual page keeps the full text.
 pub(crate) fn abridge_run(program: Command) -> Command {
-    const NAMED: [&str; 7] = [
+    const NAMED: [&str; 8] = [
         "token-file",
         "reader-token-file",
         "admin-token-file",
@@ -132,6 +132,7 @@ pub(crate) fn abridge_run(program: Command) -> Command {
         "key-file",
         "trusted-ca-file",
         "client-cert-auth",
+        "insecure-transport",
     ];
     program.mut_subcommand("run", |run| {
         let note = wrapped_text(&format!(

@@ -34,6 +34,7 @@ mod outage_table;
 mod output;
 mod output_file;
 mod output_queue;
+mod owner_token;
 mod page;
 mod plan;
 mod program;

@@ -27,15 +27,18 @@ use crate::output::{CommandError, count, counted, print_message};
 /// node reconnects.
 ///
 /// Your own service, written in any language, can get fencing tokens and lease events from the node
-/// over HTTP. See docs/HTTP.md, or /openapi.json on the node.
+/// over HTTP. See docs/HTTP.md, or /openapi.json on the node. The service needs a token unless it
+/// runs as the same user as the node, on Linux.
 ///
 /// After SIGTERM or Ctrl-C, the node serves until its leases expire, and hands them over to other
 /// nodes. A second signal ends the node immediately.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold node --name a --driver http://127.0.0.1:7117
-  leasehold node --name b --driver http://10.0.0.1:7117,http://10.0.0.2:7117 \\
-      --token-file token --listen 0.0.0.0:7118
+  leasehold node --name b --driver http://127.0.0.1:7111,http://127.0.0.1:7112 \\
+      --token-file token --listen 127.0.0.1:7118
+
+On another machine, a node needs a token and TLS: see docs/OPERATIONS.md.
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
 colours in log lines.")]
@@ -84,10 +87,15 @@ pub(crate) struct NodeArgs {
 impl NodeArgs {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let live = self.log.start()?;
-        let access = args::access_for_address(self.listen, &self.tokens, &self.tls)?;
+        let mut access = args::access_for_address(self.listen, &self.tokens, &self.tls)?;
+        access.is_real = true;
         let mut drivers = Vec::new();
         for text in &self.driver {
-            drivers.push(server_url(text, access.token.as_ref(), &access.tls)?.to_string());
+            let url = server_url(text, &access.tls)?;
+            if access.token.is_some() {
+                url.check_transport("token", &access.tls)?;
+            }
+            drivers.push(url.to_string());
         }
         if self
             .service_health

@@ -47,8 +47,8 @@ use crate::signals::Signals;
 #[command(after_help = "Examples:
   leasehold replay requests.csv --url http://127.0.0.1:7117
   zcat requests.csv.gz | leasehold replay - --url http://127.0.0.1:7117
-  leasehold replay requests.csv --url http://10.0.0.1:7117 \\
-      --token-file token --compression high --json")]
+  leasehold replay requests.csv --url https://10.0.0.1:7117 \\
+      --trusted-ca-file ca.pem --token-file token --compression high --json")]
 pub(crate) struct Replay {
     /// CSV file of any size. `-` is standard input
     file: PathBuf,

@@ -89,7 +89,7 @@ impl ServiceArgs {
         check_new: impl FnOnce() -> Result<(), CommandError>,
     ) -> Result<ServiceContext, CommandError> {
         let mut access = self.access.access()?;
-        let kind = self.store.kind(&self.data)?;
+        let kind = self.store.kind(&self.data, self.access.transport())?;
         access.store_tls = kind.certificates().unwrap_or_default();
         // Validate the settings of a new cluster now, so that invalid ones leave no directory
         // behind. Those of a stored cluster can only be checked once the store is open.
@@ -177,12 +177,15 @@ impl ServiceArgs {
         let Some(data) = self.directory() else {
             return Ok(None);
         };
+        let owner_token = context.access.owner_token.as_ref();
         let instance = Instance {
             id: format!("{:016x}", random_seed()),
             directory: file_id(data).context(data.display())?,
             pid: std::process::id(),
             url: context.url.clone(),
-            token_file: self.access.token_file(),
+            token_file: owner_token
+                .map(|token| token.file.clone())
+                .or_else(|| self.access.token_file()),
             tls: self.access.tls_files()?,
         };
         instance.write(data).context(data.display())?;

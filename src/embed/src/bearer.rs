@@ -1,8 +1,13 @@
 //! [`BearerTokens`]: the tokens that a process sends or accepts in `Authorization: Bearer TOKEN`.
 
 use std::fmt;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+use rand::TryRng;
+use rand::rngs::SysRng;
+use tracing::warn;
 
 use crate::reload::{CredentialsError, Reloaded};
 
@@ -42,7 +47,9 @@ impl fmt::Debug for BearerToken {
 
 impl BearerTokens {
     /// Reads a file with lines of `TOKEN` or `TOKEN NAME`. Lines that begin with `#` are comments.
-    /// Valid changes of the file take effect within about a second.
+    ///
+    /// Changes of the file take effect within about a second. From then on, only the tokens on its
+    /// valid lines count, so there are none if the file is empty, deleted or unreadable.
     ///
     /// # Errors
     /// If the file can't be read, has no token, or has one of fewer than 16 characters.
@@ -50,10 +57,18 @@ impl BearerTokens {
         let file = file.as_ref().to_owned();
         let paths = vec![file.clone()];
         let parse = move |contents: &[Vec<u8>]| {
-            parse(&String::from_utf8_lossy(&contents.concat()))
-                .map_err(|reason| CredentialsError::new(&file, reason))
+            parse(&text_of(contents)).map_err(|reason| CredentialsError::new(&file, reason))
         };
-        Reloaded::load(paths, parse, |_| ()).map(Self)
+        // A typing error in one line must not disconnect the nodes of all other lines.
+        let keep_valid_lines = |error, contents: &[Vec<u8>]| {
+            let tokens: Arc<[_]> = parse_lines(&text_of(contents)).flatten().collect();
+            warn!(
+                valid_tokens = tokens.len(),
+                "a token file is not valid, so repair it before the next start: {error}"
+            );
+            Some(tokens)
+        };
+        Reloaded::load(paths, parse, keep_valid_lines, |_| ()).map(Self)
     }
 
     /// One token that never changes.
@@ -72,28 +87,48 @@ impl BearerTokens {
     }
 }
 
-fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
-    let mut tokens = Vec::new();
-    for (line, number) in text.lines().map(str::trim).zip(1..) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let (secret, name) = match line.split_once(char::is_whitespace) {
-            Some((secret, name)) => (secret, Some(name.trim().to_owned())),
-            None => (line, None),
-        };
-        if secret.len() < MIN_TOKEN_LENGTH || !secret.chars().all(|c| c.is_ascii_graphic()) {
-            return Err(format!(
-                "line {number} does not begin with a token: expected at least {MIN_TOKEN_LENGTH} letters, digits or \
-                 punctuation characters without spaces"
-            ));
-        }
-        tokens.push(BearerToken {
-            secret: secret.to_owned(),
-            name,
-            line: number,
-        });
+/// Draws a new token of 256 bits from the system's random generator.
+///
+/// # Errors
+/// If the system has no such generator.
+pub fn random_token() -> io::Result<String> {
+    let part = || SysRng.try_next_u64().map(|bits| format!("{bits:016x}"));
+    let token: Result<_, _> = std::iter::repeat_with(part).take(4).collect();
+    token.map_err(|error| io::Error::other(error.to_string()))
+}
+
+fn text_of(contents: &[Vec<u8>]) -> String {
+    String::from_utf8_lossy(&contents.concat()).into_owned()
+}
+
+/// The token or the error of each line that is neither empty nor a comment.
+fn parse_lines(text: &str) -> impl Iterator<Item = Result<BearerToken, String>> {
+    let lines = text.lines().map(str::trim).zip(1..);
+    lines
+        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(line, number)| parse_line(line, number))
+}
+
+fn parse_line(line: &str, number: usize) -> Result<BearerToken, String> {
+    let (secret, name) = match line.split_once(char::is_whitespace) {
+        Some((secret, name)) => (secret, Some(name.trim().to_owned())),
+        None => (line, None),
+    };
+    if secret.len() < MIN_TOKEN_LENGTH || !secret.chars().all(|c| c.is_ascii_graphic()) {
+        return Err(format!(
+            "line {number} does not begin with a token: expected at least {MIN_TOKEN_LENGTH} letters, digits or \
+             punctuation characters without spaces"
+        ));
     }
+    Ok(BearerToken {
+        secret: secret.to_owned(),
+        name,
+        line: number,
+    })
+}
+
+fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
+    let tokens: Vec<_> = parse_lines(text).collect::<Result<_, _>>()?;
     if tokens.is_empty() {
         Err("it does not contain a token: `openssl rand -hex 32` creates one".to_owned())
     } else {

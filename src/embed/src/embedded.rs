@@ -61,7 +61,9 @@ pub struct NodeOptions {
     /// The id of the cluster. Without it, the node stays with the cluster that it finds at its
     /// start.
     pub cluster_id: Option<ClusterId>,
-    /// A token with the role `node`, if the drivers require one.
+    /// A token with the role `node`. It is not needed for a driver without token files that runs
+    /// on the same Linux machine as the same user. A token goes to another machine only with an
+    /// `https` URL, unless you allow plain text with [`Tls::with_insecure_transport`].
     pub token: Option<BearerTokens>,
     /// The certificates for `https` URLs.
     pub tls: Tls,
@@ -216,6 +218,16 @@ impl EmbeddedNode {
         }
         if drivers.is_empty() {
             return invalid("a node needs the URL of at least one driver");
+        }
+        if options.token.is_some()
+            && let Some(url) = drivers
+                .iter()
+                .find(|url| url.check_transport("token", &options.tls).is_err())
+        {
+            return invalid(&format!(
+                "the token would be sent to {url} in plain text: use https://, or allow plain text \
+                 with `Tls::with_insecure_transport`"
+            ));
         }
         if !is_name(&options.name) {
             return invalid(NAME_RULES);

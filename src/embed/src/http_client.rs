@@ -1,10 +1,11 @@
 //! `HttpClient`: a client for the servers of other leasehold processes and of Ignite. It uses no
-//! proxy and follows no redirects.
+//! proxy and follows no redirects. It sends a token or a password to another machine only over TLS,
+//! unless its [`Tls`] settings allow insecure transport.
 
 use std::error::Error;
 use std::fmt;
 use std::io::{self, Read};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -51,6 +52,27 @@ pub struct ServerUrl(String);
 #[error("`{0}` is not the URL of an instance: expected http://HOST:PORT or https://HOST:PORT")]
 pub struct ServerUrlError(String);
 
+/// A token or a password would go to another machine without TLS.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error(
+    "the {secret} would be sent to {server} in plain text: use https://, or allow plain text with \
+     --insecure-transport"
+)]
+pub struct PlainTextError {
+    secret: &'static str,
+    server: ServerUrl,
+}
+
+/// The IP address that the host of a URL stands for, without a look-up. `None` for any name other
+/// than `localhost`.
+pub fn literal_address(host: &str) -> Option<IpAddr> {
+    if host.eq_ignore_ascii_case("localhost") {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    let address: IpAddr = host.trim_matches(['[', ']']).parse().ok()?;
+    Some(address.to_canonical())
+}
+
 impl FromStr for ServerUrl {
     type Err = ServerUrlError;
 
@@ -86,11 +108,30 @@ impl ServerUrl {
         self.0.starts_with("https://")
     }
 
-    /// Whether the host is `localhost` or a loopback address.
-    pub fn is_loopback(&self) -> bool {
-        let uri: Uri = self.0.parse().unwrap_or_default();
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    /// The IP address and the port, if the host is a [literal address](literal_address).
+    pub fn socket_address(&self) -> Option<SocketAddr> {
+        let uri: Uri = self.0.parse().ok()?;
+        let default_port = if self.is_https() { 443 } else { 80 };
+        let port = uri.port_u16().unwrap_or(default_port);
+        Some(SocketAddr::new(literal_address(uri.host()?)?, port))
+    }
+
+    /// Checks that a secret may be sent to this server. `secret` names it in the error, such as
+    /// "token".
+    ///
+    /// # Errors
+    /// If the URL has neither `https` nor a loopback address, and `tls` does not allow that.
+    pub fn check_transport(&self, secret: &'static str, tls: &Tls) -> Result<(), PlainTextError> {
+        let is_loopback = self
+            .socket_address()
+            .is_some_and(|address| address.ip().is_loopback());
+        if self.is_https() || is_loopback || tls.allows_insecure_transport() {
+            return Ok(());
+        }
+        Err(PlainTextError {
+            secret,
+            server: self.clone(),
+        })
     }
 
     /// The URL, without a slash at the end.
@@ -283,7 +324,7 @@ impl HttpClient {
         body: Vec<u8>,
     ) -> Result<Response<Incoming>, HttpError> {
         let request = Request::post(format!("{server}{path}")).header(CONTENT_TYPE, content_type);
-        self.send(request, body.into()).await
+        self.send(server, request, body.into()).await
     }
 
     /// Sends a request without a body.
@@ -296,7 +337,7 @@ impl HttpClient {
         let request = Request::builder()
             .method(method)
             .uri(format!("{server}{path}"));
-        self.send(request, Bytes::new()).await
+        self.send(server, request, Bytes::new()).await
     }
 
     /// Upgrades a connection to another protocol.
@@ -312,7 +353,7 @@ impl HttpClient {
         let request = Request::get(format!("{server}{path}"))
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, protocol);
-        let response = self.send(request, Bytes::new()).await?;
+        let response = self.send(server, request, Bytes::new()).await?;
         let addresses = response.extensions().get::<HttpInfo>().cloned();
         let (StatusCode::SWITCHING_PROTOCOLS, Some(addresses)) = (response.status(), addresses)
         else {
@@ -325,23 +366,37 @@ impl HttpClient {
 
     /// Sends a request with this client's credentials. The future is boxed, so that other crates
     /// don't compile hyper's client again.
-    fn send(
-        &self,
+    fn send<'a>(
+        &'a self,
+        server: &'a ServerUrl,
         request: Builder,
         body: Bytes,
-    ) -> BoxFuture<'_, Result<Response<Incoming>, HttpError>> {
-        Box::pin(self.exchange(request, body))
+    ) -> BoxFuture<'a, Result<Response<Incoming>, HttpError>> {
+        Box::pin(self.exchange(server, request, body))
     }
 
     async fn exchange(
         &self,
+        server: &ServerUrl,
         request: Builder,
         body: Bytes,
     ) -> Result<Response<Incoming>, HttpError> {
         let tokens = self.token.as_ref().map(BearerTokens::current);
+        // The address of a node comes from another process, so only this check covers every URL.
+        let check = |secret| {
+            server
+                .check_transport(secret, &self.tls)
+                .map_err(|error| HttpError::NoConnection(error.to_string()))
+        };
         let mut request = match (tokens.as_deref().and_then(<[_]>::first), &self.basic) {
-            (Some(token), _) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),
-            (None, Some(basic)) => request.header(AUTHORIZATION, basic),
+            (Some(token), _) => {
+                check("token")?;
+                request.header(AUTHORIZATION, format!("Bearer {}", token.secret))
+            }
+            (None, Some(basic)) => {
+                check("password")?;
+                request.header(AUTHORIZATION, basic)
+            }
             (None, None) => request,
         };
         if let Some(id) = &self.instance_id {
@@ -518,6 +573,26 @@ impl Read for BodyReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_leave_the_machine_only_over_tls_or_on_request() {
+        for (url, is_allowed) in [
+            ("http://127.0.0.2:7117", true),
+            ("http://LocalHost", true),
+            ("http://[::1]:7117", true),
+            ("http://[::ffff:127.0.0.1]:7117", true),
+            ("https://10.0.0.1:7117", true),
+            ("http://10.0.0.1:7117", false),
+            ("http://driver:7117", false),
+            ("http://localhost.example.org", false),
+            ("http://127.0.0.1.example.org", false),
+        ] {
+            let url: ServerUrl = url.parse().unwrap();
+            let passes = |tls| url.check_transport("token", &tls).is_ok();
+            assert_eq!(passes(Tls::default()), is_allowed, "{url}");
+            assert!(passes(Tls::default().with_insecure_transport()), "{url}");
+        }
+    }
 
     #[test]
     fn only_server_urls_are_accepted() {

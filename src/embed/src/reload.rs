@@ -1,6 +1,7 @@
 //! Keeps tokens and certificates up to date while a process runs, so that an operator can replace
 //! them without a restart. A `Reloaded` value is parsed from some files, and a thread parses them
-//! again whenever they change. If the new contents are invalid, the old value stays in use.
+//! again whenever they change. The caller decides which value is in use if the new contents are
+//! invalid.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,6 +16,10 @@ use tracing::{info, warn};
 
 /// Time between two reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Changed contents are used after this many reads even if they keep changing. Otherwise a program
+/// that rewrites a file all the time would keep a removed token valid.
+const MAX_UNSTABLE_READS: u32 = 4;
 
 /// Maximum size of a file. A system's list of all public authorities has about 200 kB.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -41,7 +46,7 @@ impl CredentialsError {
 /// The contents of some files, in the order of their paths.
 type Contents = Result<Vec<Vec<u8>>, CredentialsError>;
 
-/// The value that was last parsed successfully from some files, and how often it has been replaced.
+/// The value that was last parsed from some files, and how often it has been replaced.
 /// Clones share both.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloaded<T>(Arc<RwLock<(T, u64)>>);
@@ -54,10 +59,14 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
 
     /// Reads the files, and then polls them until all clones are dropped. That has its own thread,
     /// so a file system that hangs delays no request. `on_poll` gets the value in use at each poll.
+    ///
+    /// If the files become unreadable or invalid, `on_invalid` gets the error and what could be
+    /// read. It must log a warning. It returns the new value, or `None` to keep the previous one.
     #[allow(clippy::disallowed_methods, reason = "files change in real time")]
     pub(crate) fn load(
         paths: Vec<PathBuf>,
         parse: impl Fn(&[Vec<u8>]) -> Result<T, CredentialsError> + Send + 'static,
+        on_invalid: impl Fn(CredentialsError, &[Vec<u8>]) -> Option<T> + Send + 'static,
         mut on_poll: impl FnMut(&T) + Send + 'static,
     ) -> Result<Self, CredentialsError> {
         let contents = read(&paths)?;
@@ -70,15 +79,18 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
             while let Some(value) = shared.upgrade().map(Self) {
                 on_poll(&value.get());
                 thread::sleep(POLL_INTERVAL);
-                if are_files && let Some(contents) = changes.observe(read(&paths)) {
-                    match contents.and_then(|contents| parse(&contents)) {
+                if are_files && let Some(contents) = changes.observe(read_again(&paths)) {
+                    let parsed = contents.as_deref().map_err(Clone::clone).and_then(&parse);
+                    match parsed {
                         Ok(new) => {
                             value.set(new);
                             info!(files = ?paths, "changed credentials are in use");
                         }
-                        Err(error) => warn!(
-                            "changed credentials are not valid, the previous ones stay in use: {error}"
-                        ),
+                        Err(error) => {
+                            if let Some(new) = on_invalid(error, &contents.unwrap_or_default()) {
+                                value.set(new);
+                            }
+                        }
                     }
                 }
             }
@@ -125,11 +137,22 @@ fn read(paths: &[PathBuf]) -> Contents {
     paths.iter().map(read).collect()
 }
 
-/// Reports changed contents only when two successive reads agree. A single read could catch a file
+/// Reads paths that were regular files at the start. If one has become a named pipe, opening it
+/// would block, and no later change would be noticed.
+fn read_again(paths: &[PathBuf]) -> Contents {
+    match paths.iter().find(|path| path.exists() && !path.is_file()) {
+        Some(path) => Err(CredentialsError::new(path, "it is no longer a file")),
+        None => read(paths),
+    }
+}
+
+/// Reports changed contents when two successive reads agree. A single read could catch a file
 /// that is half written, and the first half alone can look valid.
 struct ChangeDetector {
     last_read: Contents,
     reported: Contents,
+    /// The number of successive reads that have differed from `reported`.
+    changed_reads: u32,
 }
 
 impl ChangeDetector {
@@ -137,15 +160,23 @@ impl ChangeDetector {
         Self {
             last_read: contents.clone(),
             reported: contents,
+            changed_reads: 0,
         }
     }
 
     fn observe(&mut self, contents: Contents) -> Option<Contents> {
         let previous = std::mem::replace(&mut self.last_read, contents);
-        (previous == self.last_read && previous != self.reported).then(|| {
-            self.reported.clone_from(&previous);
-            previous
-        })
+        if self.last_read == self.reported {
+            self.changed_reads = 0;
+            return None;
+        }
+        self.changed_reads += 1;
+        if previous != self.last_read && self.changed_reads < MAX_UNSTABLE_READS {
+            return None;
+        }
+        self.changed_reads = 0;
+        self.reported.clone_from(&self.last_read);
+        Some(self.reported.clone())
     }
 }
 
@@ -169,5 +200,13 @@ mod tests {
             .iter()
             .filter_map(|text| changes.observe(contents(text)));
         assert_eq!(reported.collect::<Vec<_>>(), [contents("new")]);
+    }
+
+    #[test]
+    fn contents_that_keep_changing_are_reported() {
+        let contents = |number: u8| Ok(vec![vec![number]]);
+        let mut changes = ChangeDetector::new(contents(0));
+        let reported = (1..=9).filter_map(|number| changes.observe(contents(number)));
+        assert_eq!(reported.collect::<Vec<_>>(), [4, 8].map(contents));
     }
 }

@@ -3,6 +3,7 @@
 use leasehold_test_util::wait_until;
 
 use crate::support::command::{assert_output, command, leasehold, run_command, stderr_of};
+use crate::support::owner::as_owner;
 use crate::support::processes::{Instance, Node, start_run};
 
 #[test]
@@ -45,7 +46,9 @@ fn driver_waits_until_its_cluster_is_created_once() {
         r#"{"settings": {"x": 1}}"#,
         r#"{"cluster_id": "11111111-1111-1111-1111-111111111111"}"#,
     ] {
-        let result = ureq::post(format!("{url}/v1/init")).send(body);
+        let result = ureq::post(format!("{url}/v1/init"))
+            .header("authorization", as_owner(&url))
+            .send(body);
         assert!(
             matches!(result, Err(ureq::Error::StatusCode(400))),
             "{body}: {result:?}"

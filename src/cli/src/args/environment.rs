@@ -16,6 +16,10 @@ const SOURCES: &[&str] = &["url", "store", "data"];
 /// to connect to a `--url`.
 const CREDENTIALS: &[&str] = &["token-file", "cert-file", "key-file", "trusted-ca-file"];
 
+/// The flag that allows plain text. It applies to the password of etcd too, so a command uses its
+/// variable with any source.
+const INSECURE_TRANSPORT: &str = "insecure-transport";
+
 /// Flags that have an environment variable only in the commands that run a server ([`SERVERS`]).
 const SERVER_FLAGS: &[&str] = &[
     "listen",
@@ -58,6 +62,7 @@ pub(crate) fn add_variables(command: Command) -> Command {
     command.mut_args(|flag| {
         let name = long(&flag);
         let has_variable = (has_credentials && CREDENTIALS.contains(&name))
+            || (has_credentials && name == INSECURE_TRANSPORT)
             || (has_source && SOURCES.contains(&name))
             || (is_server && SERVER_FLAGS.contains(&name));
         if !has_variable {
@@ -139,7 +144,10 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
             .map(long)
             .find(|name| SOURCES.contains(name));
         let source = given.or(SOURCES.iter().copied().find(|name| used.contains(name)));
-        used.retain(|name| source == Some(if SOURCES.contains(name) { name } else { "url" }));
+        used.retain(|name| {
+            *name == INSECURE_TRANSPORT
+                || source == Some(if SOURCES.contains(name) { name } else { "url" })
+        });
     }
     used
 }

@@ -12,7 +12,7 @@ use leasehold_ignite::RestApi;
 
 use crate::args::store::{env_variable, first_line};
 use crate::args::tls::{TlsFileArgs, server_url};
-use crate::output::{CommandError, warn};
+use crate::output::CommandError;
 
 /// The address of a running cluster, and the credentials for it.
 #[derive(Debug, Args)]
@@ -58,16 +58,14 @@ impl IgniteArgs {
             Some(url) => url,
         };
         let tls = self.tls.load()?;
-        let url = server_url(url, None, &tls)?;
+        let url = server_url(url, &tls)?;
         let user = self
             .user
             .as_deref()
             .map(|user| self.login(user))
             .transpose()?;
-        if user.is_some() && !url.is_https() && !url.is_loopback() {
-            warn(format!(
-                "the password is sent to {url} in plain text: use https://"
-            ));
+        if user.is_some() {
+            url.check_transport("password", &tls)?;
         }
         Ok(Some(RestApi::new(url, user, &tls, self.timeout)))
     }

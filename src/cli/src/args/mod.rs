@@ -27,8 +27,8 @@ use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use tokio::net::TcpListener;
 
-use crate::args::tls::TlsArgs;
-use crate::output::{CommandError, Context, warn};
+use crate::args::tls::{TlsArgs, TransportArgs};
+use crate::output::{CommandError, Context};
 
 /// Default port of `leasehold run`.
 const DEFAULT_PORT: u16 = 7117;
@@ -56,8 +56,9 @@ pub(crate) struct TokenArgs {
     /// File with tokens that only allow reading, for example of /metrics
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     reader_token_file: Option<PathBuf>,
-    /// File with tokens that also allow a client to change the cluster and to take backups. A node
-    /// does not need this file
+    /// File with tokens that also allow a client to change the cluster and to take backups.
+    /// Without this file, a driver creates such a token for its own user. A node does not need
+    /// this file
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
 }
@@ -122,6 +123,10 @@ impl AccessArgs {
         self.tls.files.files()
     }
 
+    pub(crate) const fn transport(&self) -> TransportArgs {
+        self.tls.files.transport
+    }
+
     fn address(&self) -> SocketAddr {
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
         self.listen.unwrap_or(default)
@@ -135,8 +140,8 @@ impl AccessArgs {
 }
 
 /// Loads the tokens and TLS files for a server that listens on `listen`. If other machines can
-/// reach that address, it fails without tokens or client certificates, and it warns if there is no
-/// TLS.
+/// reach that address, it fails without tokens or client certificates. It also fails without TLS,
+/// because clients such as curl and browsers would send their tokens in plain text.
 pub(crate) fn access_for_address(
     listen: SocketAddr,
     tokens: &TokenArgs,
@@ -170,10 +175,12 @@ pub(crate) fn access_for_address(
              --token-file (`openssl rand -hex 32 > token` creates one), or use --client-cert-auth"
         )));
     }
-    if !access.local_only && !access.tls.is_enabled() {
-        warn(format!(
-            "connections to {listen} are in plain text, with the token: --cert-file encrypts them"
-        ));
+    if !access.local_only && !access.tls.is_enabled() && !access.tls.allows_insecure_transport() {
+        return Err(CommandError::Usage(format!(
+            "other machines would send their tokens to {listen} in plain text: use TLS with \
+             --cert-file, --key-file and --trusted-ca-file, or allow plain text with \
+             --insecure-transport"
+        )));
     }
     Ok(access)
 }

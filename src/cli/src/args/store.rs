@@ -13,10 +13,12 @@ use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::recovery::{self, StoreKind};
+use leasehold_embed::http_client::literal_address;
 use leasehold_metadata::start::check_restore_finished;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
 
+use crate::args::tls::TransportArgs;
 use crate::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::output::CommandError;
 
@@ -59,13 +61,15 @@ pub(crate) struct BenchTarget {
     store: StoreChoice,
     #[command(flatten)]
     etcd: EtcdArgs,
+    #[command(flatten)]
+    transport: TransportArgs,
 }
 
 impl BenchTarget {
     /// The options for connecting to the etcd of `--store`, or `None` if the store is sled.
     pub(crate) fn etcd_options(&self) -> Result<Option<EtcdOptions>, CommandError> {
         match &self.store {
-            StoreChoice::Etcd(address) => self.etcd.options(address).map(Some),
+            StoreChoice::Etcd(address) => self.etcd.options(address, self.transport).map(Some),
             StoreChoice::Sled => self.etcd.reject_if_given().map(|()| None),
             StoreChoice::Memory => Err(CommandError::Usage(
                 "--store memory can't be measured: choose sled or etcd://HOST:PORT/PREFIX"
@@ -184,9 +188,13 @@ impl StoreArgs {
         (self.store == StoreChoice::Sled).then_some(data)
     }
 
-    pub(crate) fn kind(&self, data: &Path) -> Result<StoreKind, CommandError> {
+    pub(crate) fn kind(
+        &self,
+        data: &Path,
+        transport: TransportArgs,
+    ) -> Result<StoreKind, CommandError> {
         match &self.store {
-            StoreChoice::Etcd(address) => self.etcd.kind(address),
+            StoreChoice::Etcd(address) => self.etcd.kind(address, transport),
             StoreChoice::Sled => self
                 .etcd
                 .reject_if_given()
@@ -202,24 +210,30 @@ impl EtcdSource {
     }
 
     /// The etcd of `--store`, if given.
-    pub(crate) fn kind(&self) -> Result<Option<StoreKind>, CommandError> {
+    pub(crate) fn kind(&self, transport: TransportArgs) -> Result<Option<StoreKind>, CommandError> {
         match &self.store {
-            Some(address) => self.etcd.kind(address).map(Some),
+            Some(address) => self.etcd.kind(address, transport).map(Some),
             None => self.etcd.reject_if_given().map(|()| None),
         }
     }
 
     /// Connects to the etcd of `--store`. Returns `None` without that flag.
-    pub(crate) fn open(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
+    pub(crate) fn open(
+        &self,
+        transport: TransportArgs,
+    ) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
         let opened = self
-            .kind()?
+            .kind(transport)?
             .map(|kind| recovery::open(&kind, Speed::Times(1.0)));
         Ok(opened.transpose()?.map(|open| open.store))
     }
 
     /// Opens the etcd like [`open`](Self::open), but refuses an unfinished restore.
-    pub(crate) fn open_to_read(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
-        let store = self.open()?;
+    pub(crate) fn open_to_read(
+        &self,
+        transport: TransportArgs,
+    ) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
+        let store = self.open(transport)?;
         if let Some(store) = &store {
             check_restore_finished(&**store)?;
         }
@@ -228,11 +242,19 @@ impl EtcdSource {
 }
 
 impl EtcdArgs {
-    fn kind(&self, address: &EtcdAddress) -> Result<StoreKind, CommandError> {
-        Ok(StoreKind::Etcd(Box::new(self.options(address)?)))
+    fn kind(
+        &self,
+        address: &EtcdAddress,
+        transport: TransportArgs,
+    ) -> Result<StoreKind, CommandError> {
+        Ok(StoreKind::Etcd(Box::new(self.options(address, transport)?)))
     }
 
-    fn options(&self, address: &EtcdAddress) -> Result<EtcdOptions, CommandError> {
+    fn options(
+        &self,
+        address: &EtcdAddress,
+        transport: TransportArgs,
+    ) -> Result<EtcdOptions, CommandError> {
         if cfg!(not(feature = "etcd")) {
             return Err(CommandError::Usage(
                 DaemonError::EtcdUnsupported.to_string(),
@@ -255,6 +277,9 @@ impl EtcdArgs {
             })?;
         }
         options.user = self.user()?;
+        if !transport.insecure_transport {
+            check_password_is_encrypted(&options)?;
+        }
         // The etcd client reads the password file again for each login, so it gets the file only if
         // the password came from there. A password in `--user` overrides the file.
         let is_in_use = |file: &PathBuf| {
@@ -316,6 +341,26 @@ impl EtcdArgs {
         })?;
         Ok(Some(User { name, password }))
     }
+}
+
+/// Fails if a login would send the password to a member on another machine without TLS.
+fn check_password_is_encrypted(options: &EtcdOptions) -> Result<(), CommandError> {
+    let is_tls = options.address.tls || options.cacert.is_some() || options.cert.is_some();
+    if is_tls || options.user.is_none() {
+        return Ok(());
+    }
+    for member in &options.address.members {
+        let address = member
+            .rsplit_once(':')
+            .and_then(|(host, _)| literal_address(host));
+        if !address.is_some_and(|address| address.is_loopback()) {
+            return Err(CommandError::Usage(format!(
+                "the password would be sent to the etcd at {member} in plain text: use etcds://, \
+                 or allow plain text with --insecure-transport"
+            )));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn env_variable(name: &str) -> Option<String> {

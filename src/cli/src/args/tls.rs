@@ -1,17 +1,33 @@
-//! Flags for TLS. They have the names of the flags of etcd's server.
+//! Flags for TLS. They have the names of the flags of etcd's server, and of `etcdctl`.
 
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
 use clap::Args;
-use leasehold_embed::bearer::BearerTokens;
-use leasehold_embed::http_client::{ServerUrl, ServerUrlError};
+use leasehold_embed::http_client::{PlainTextError, ServerUrl, ServerUrlError};
 use leasehold_embed::tls::{Tls, TlsError, TlsFiles};
 
-use crate::output::{CommandError, warn};
+use crate::output::CommandError;
 
 /// Heading of these flags in the help.
 const HEADING: &str = "TLS";
+
+/// The permission to send secrets without TLS. It applies to every connection of a command.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct TransportArgs {
+    /// Allow tokens and passwords to cross the network without TLS, in plain text
+    #[arg(long, hide_short_help = true, help_heading = HEADING)]
+    pub insecure_transport: bool,
+}
+
+impl TransportArgs {
+    fn apply(self, tls: Tls) -> Tls {
+        if self.insecure_transport {
+            tls.with_insecure_transport()
+        } else {
+            tls
+        }
+    }
+}
 
 /// TLS files of a command that connects to a server.
 #[derive(Debug, Args)]
@@ -25,6 +41,8 @@ pub(crate) struct TlsFileArgs {
     /// CA certificates to verify other processes with. Required for TLS
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub transport: TransportArgs,
 }
 
 impl TlsFileArgs {
@@ -57,7 +75,7 @@ impl TlsFileArgs {
     /// Loads the TLS files for a command that only connects to servers.
     pub(crate) fn load(&self) -> Result<Tls, CommandError> {
         let tls = self.files()?.map(|files| Tls::load(&files, false));
-        Ok(tls.transpose()?.unwrap_or_default())
+        Ok(self.transport.apply(tls.transpose()?.unwrap_or_default()))
     }
 }
 
@@ -76,10 +94,11 @@ pub(crate) struct TlsArgs {
 impl TlsArgs {
     /// Loads the TLS files for a process that runs a server and also connects to other servers.
     pub(crate) fn load(&self) -> Result<Tls, CommandError> {
+        let transport = self.files.transport;
         match self.files.files()? {
-            None if !self.client_cert_auth => Ok(Tls::default()),
+            None if !self.client_cert_auth => Ok(transport.apply(Tls::default())),
             Some(files) if files.identity.is_some() => {
-                Ok(Tls::load(&files, self.client_cert_auth)?)
+                Ok(transport.apply(Tls::load(&files, self.client_cert_auth)?))
             }
             _ => Err(CommandError::Usage(
                 "a server with TLS requires --cert-file, --key-file and --trusted-ca-file"
@@ -95,30 +114,21 @@ impl From<TlsError> for CommandError {
     }
 }
 
-/// Parses the URL of a server to connect to. Its scheme must match `tls`. Warns once if a token
-/// would cross the network in plain text.
-pub(crate) fn server_url(
-    text: &str,
-    token: Option<&BearerTokens>,
-    tls: &Tls,
-) -> Result<ServerUrl, CommandError> {
-    static WARNING: Once = Once::new();
+impl From<PlainTextError> for CommandError {
+    fn from(error: PlainTextError) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
+/// Parses the URL of a server to connect to. Its scheme must match `tls`.
+pub(crate) fn server_url(text: &str, tls: &Tls) -> Result<ServerUrl, CommandError> {
     let url: ServerUrl = text
         .parse()
         .map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
     let why = match (url.is_https(), tls.is_enabled()) {
         (true, false) => "requires --trusted-ca-file, to verify the server with",
         (false, true) => "is not encrypted: use https://, or remove the flags for TLS",
-        (is_https, _) => {
-            if !is_https && token.is_some() && !url.is_loopback() {
-                WARNING.call_once(|| {
-                    warn(format!(
-                        "the token is sent to {url} in plain text: use https://"
-                    ));
-                });
-            }
-            return Ok(url);
-        }
+        _ => return Ok(url),
     };
     Err(CommandError::Usage(format!("{url} {why}")))
 }

@@ -49,9 +49,10 @@ use serde::{Deserialize, Serialize};
 use crate::args::read_token;
 use crate::args::shell::{DEFAULT_DATA, data_flag};
 use crate::args::store::EtcdSource;
-use crate::args::tls::{TlsFileArgs, server_url};
+use crate::args::tls::{TlsFileArgs, TransportArgs, server_url};
 use crate::live::remove_on_signal;
 use crate::output::{CommandError, Context, warn};
+use crate::owner_token;
 
 /// Selects a data directory or an etcd.
 #[derive(Debug, Args)]
@@ -61,6 +62,8 @@ pub(crate) struct DataArgs {
     data: PathBuf,
     #[command(flatten)]
     etcd: EtcdSource,
+    #[command(flatten)]
+    transport: TransportArgs,
 }
 
 /// Selects a running instance, by URL or by its data directory.
@@ -69,7 +72,8 @@ pub(crate) struct InstanceArgs {
     /// URL of a running instance to query, for example http://127.0.0.1:7117
     #[arg(long, value_name = "URL", group = "source")]
     url: Option<String>,
-    /// File with the token for this instance
+    /// File with the token for this instance [default: the token that a driver at --url has
+    /// created for you]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Data directory of the instance
@@ -154,7 +158,7 @@ impl SourceArgs {
     /// The etcd or the data directory, for a command that writes to it.
     pub(crate) fn store_kind(&self) -> Result<StoreKind, CommandError> {
         let data = &self.instance.data;
-        self.etcd.kind()?.map_or_else(
+        self.etcd.kind(self.instance.tls.transport)?.map_or_else(
             || ensure_restored(data).map(|()| StoreKind::Sled(data.clone())),
             Ok,
         )
@@ -166,7 +170,7 @@ impl SourceArgs {
         if let Some(client) = self.instance.client()? {
             return Ok(Source::Instance(client));
         }
-        if let Some(store) = self.etcd.open_to_read()? {
+        if let Some(store) = self.etcd.open_to_read(self.instance.tls.transport)? {
             return Ok(Source::Store(store));
         }
         open_data(&self.instance.data)
@@ -312,7 +316,7 @@ fn how_to_create(data: &Path) -> String {
 impl DataArgs {
     /// Opens the etcd, or the data directory if no instance runs on it.
     pub(crate) fn open(&self) -> Result<OpenStore, OpenStoreError> {
-        if let Some(store) = self.etcd.open_to_read()? {
+        if let Some(store) = self.etcd.open_to_read(self.transport)? {
             return Ok(OpenStore {
                 store,
                 sled: None,
@@ -473,6 +477,8 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// HTTP client for one running instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
+    /// The token that the user has given. The token that a driver has created is not kept here,
+    /// because it must not be sent to the nodes.
     token: Option<BearerTokens>,
     tls: Tls,
     server: ServerUrl,
@@ -495,16 +501,31 @@ struct NamedNode {
 }
 
 impl Client {
-    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if
-    /// the instance requires a token.
+    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. Without `token_file`, the
+    /// client sends the token that a driver at this address has created for this user, if any.
     pub(crate) fn new(
         url: &str,
         token_file: Option<&Path>,
         tls: &Tls,
     ) -> Result<Self, CommandError> {
         let token = token_file.map(read_token).transpose()?;
-        let server = server_url(url, token.as_ref(), tls)?;
-        let http = BlockingHttpClient::new(token.as_ref(), tls, RESPONSE_TIMEOUT);
+        let mut server = server_url(url, tls)?;
+        let mut sent_token = token.clone();
+        if token.is_none()
+            && let Some(address) = server.socket_address()
+            && let Some(found) = owner_token::find(address)
+        {
+            sent_token = Some(found);
+            // `localhost` may lead to [::1] first, where another user can listen on the same port.
+            // With TLS, the certificate identifies the server.
+            if !server.is_https() {
+                server = ServerUrl::new(address, tls);
+            }
+        }
+        if sent_token.is_some() {
+            server.check_transport("token", tls)?;
+        }
+        let http = BlockingHttpClient::new(sent_token.as_ref(), tls, RESPONSE_TIMEOUT);
         Ok(Self {
             token,
             tls: tls.clone(),
@@ -533,7 +554,12 @@ impl Client {
     fn connect(instance: &Instance) -> Result<Self, String> {
         let tls = instance.tls.as_ref().map(|files| Tls::load(files, false));
         let tls = tls.transpose().map_err(|error| error.to_string())?;
-        let tls = tls.unwrap_or_default().for_own_server();
+        // The URL is an address of this machine. If it has neither TLS nor a loopback address, the
+        // instance was started with --insecure-transport.
+        let tls = tls
+            .unwrap_or_default()
+            .for_own_server()
+            .with_insecure_transport();
         let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
         let mut client = client.map_err(CommandError::message)?;
         client.http.set_instance_id(&instance.id);

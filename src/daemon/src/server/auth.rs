@@ -1,9 +1,11 @@
 //! Authorization of requests.
 //!
 //! * Each route needs an `AccessRole`. A client gets its role from its token or its certificate.
-//! * A connection of a node and an event stream end when their credentials no longer give the role.
-//! * A server without credentials listens on a loopback address only. Each of its clients is an
-//!   administrator.
+//! * A connection of a node, a stream and a waiting request end when their credentials no longer
+//!   give the role.
+//! * A server without credentials listens on a loopback address only. For a simulation, each client
+//!   is an administrator. A driver or a node gives the role `node` to its own user, and shows only
+//!   its health and its metrics to other users.
 //! * Pages of other origins can't call routes that need more than a reader: a browser sends its
 //!   certificate for them too.
 //! * A server that only this machine can reach accepts `localhost` and IP addresses as host.
@@ -11,6 +13,7 @@
 //!   rebinding).
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,11 +27,13 @@ use leasehold_embed::clock::certificate_clock;
 use leasehold_embed::http_client::INSTANCE_HEADER;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_embed::tls::{ClientCertificate, Tls};
+use leasehold_metadata::catalog::command::AdminError;
 use subtle::ConstantTimeEq;
 use tokio_stream::{Stream, StreamExt};
 use tracing::{Instrument, Span, debug, field, info, info_span};
 
 use crate::server::extract::{ApiError, PeerAddress};
+use crate::server::peer_user::PeerUser;
 use crate::server::roles::AccessRole;
 
 /// Authentication and permissions of a server.
@@ -41,19 +46,32 @@ pub struct Access {
     pub reader_tokens: Option<BearerTokens>,
     /// The tokens with the role `admin`.
     pub admin_tokens: Option<BearerTokens>,
+    /// The token with the role `admin` that a driver has created for its user.
+    pub owner_token: Option<OwnerToken>,
     /// Certificates of the server, and whether clients need one.
     pub tls: Tls,
     /// The certificates for etcd. The server only reports their expiry.
     pub store_tls: Tls,
     /// Administrators may inject faults into a simulated cluster.
     pub allow_faults: bool,
-
+    /// The process is part of a real cluster, so it is closed to other users even without
+    /// credentials.
+    pub is_real: bool,
     /// Node processes may connect.
     pub allow_nodes: bool,
     /// The server listens on a loopback address only.
     pub local_only: bool,
     /// The id in the instance file of this process. A request that names another id is refused.
     pub instance_id: Option<String>,
+}
+
+/// An admin token that a driver has created, in a file that only its user can read.
+#[derive(Clone, Debug)]
+pub struct OwnerToken {
+    /// The absolute path of the file.
+    pub file: PathBuf,
+    /// The present contents of the file.
+    pub tokens: BearerTokens,
 }
 
 /// Time between two checks of the credentials of a connection that stays open.
@@ -64,6 +82,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 struct Credentials {
     token: Option<String>,
     certificate: Option<ClientCertificate>,
+    user: PeerUser,
 }
 
 impl Credentials {
@@ -71,6 +90,7 @@ impl Credentials {
         Self {
             token: bearer_token(request.headers()).map(str::to_owned),
             certificate: request.extensions().get().cloned(),
+            user: request.extensions().get().copied().unwrap_or_default(),
         }
     }
 }
@@ -98,7 +118,7 @@ pub(crate) struct Permission {
 
 impl Permission {
     /// Returns when the client has lost the permission: its token was deleted or bound to another
-    /// name, or its certificate has expired.
+    /// name, or its certificate has expired or has lost its CA.
     #[allow(clippy::disallowed_methods, reason = "credentials change in real time")]
     pub(crate) async fn revoked(self) {
         loop {
@@ -119,7 +139,7 @@ impl Permission {
 }
 
 impl Access {
-    /// The token files, from the lowest role to the highest.
+    /// The token files that the user has given, from the lowest role to the highest.
     pub fn tokens(&self) -> impl Iterator<Item = (AccessRole, &BearerTokens)> {
         let all = [
             (AccessRole::Reader, &self.reader_tokens),
@@ -130,7 +150,7 @@ impl Access {
             .filter_map(|(role, tokens)| Some((role, tokens.as_ref()?)))
     }
 
-    /// Whether clients need a token or a certificate.
+    /// Whether the user has given token files, or requires client certificates.
     pub fn has_credentials(&self) -> bool {
         self.tokens().next().is_some() || self.tls.verifies_clients()
     }
@@ -138,7 +158,9 @@ impl Access {
     /// Finds a token in the token files, and returns its role and its entry. A token that is in
     /// several files has the lowest of their roles.
     pub fn find_token(&self, secret: &str) -> Option<(AccessRole, BearerToken)> {
-        self.tokens().find_map(|(role, tokens)| {
+        let owner = self.owner_token.iter();
+        let owner = owner.map(|owner| (AccessRole::Admin, &owner.tokens));
+        self.tokens().chain(owner).find_map(|(role, tokens)| {
             let tokens = tokens.current();
             let token = tokens
                 .iter()
@@ -150,15 +172,23 @@ impl Access {
     /// Determines the role of a client from its credentials.
     ///
     /// A client with both a token and a certificate has the higher of their roles, and the node
-    /// names that both allow. A client whose certificate has expired is anonymous, because a new
-    /// connection with that certificate would be refused.
+    /// names that both allow. A client whose certificate has expired or has lost its CA is
+    /// anonymous, because a new connection with that certificate would be refused.
     fn authenticate(&self, credentials: &Credentials) -> Caller {
+        let local = |role, name: &str| Caller {
+            role,
+            name: name.to_owned(),
+            node_names: None,
+        };
         if !self.has_credentials() {
-            return Caller {
-                role: AccessRole::Admin,
-                name: "a local client".to_owned(),
-                node_names: None,
-            };
+            if !self.is_real {
+                return local(AccessRole::Admin, "a local client");
+            }
+            // A client that sends a token is judged by the token alone, so that a removed or
+            // mistyped token is refused instead of working for some routes.
+            if credentials.user == PeerUser::Same && credentials.token.is_none() {
+                return local(AccessRole::Node, "the user of this process");
+            }
         }
         let mut role = AccessRole::Anonymous;
         let mut names = Vec::new();
@@ -188,11 +218,12 @@ impl Access {
                 allowed.retain(|name| *name == bound);
             }
         }
-        let expires_at = credentials
-            .certificate
-            .as_ref()
-            .and_then(|certificate| certificate.expires_at);
-        if expires_at.is_some_and(|expiry| certificate_clock() > expiry) {
+        let is_invalid = |certificate: &ClientCertificate| {
+            let expires_at = certificate.expires_at;
+            expires_at.is_some_and(|expiry| certificate_clock() > expiry)
+                || !self.tls.still_trusts(certificate)
+        };
+        if credentials.certificate.as_ref().is_some_and(is_invalid) {
             role = AccessRole::Anonymous;
         }
         Caller {
@@ -205,6 +236,7 @@ impl Access {
     fn authorize(
         &self,
         headers: &HeaderMap,
+        credentials: &Credentials,
         role: AccessRole,
         required: AccessRole,
     ) -> Result<(), ApiError> {
@@ -226,22 +258,43 @@ impl Access {
         if role >= required {
             return Ok(());
         }
-        let mut hint = format!(
-            "send `Authorization: Bearer TOKEN` with a token of the server's {}",
-            required.token_flag()
-        );
+        let hint = self.how_to_get(required, credentials.user);
+        if role == AccessRole::Anonymous
+            || (credentials.token.is_none() && credentials.certificate.is_none())
+        {
+            let detail = format!("token missing or wrong: {hint}");
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, detail));
+        }
+        forbidden(&format!(
+            "this needs the role {required}, but the client has the role {role}: {hint}"
+        ))
+    }
+
+    /// Says what a refused client has to do to get a role.
+    fn how_to_get(&self, role: AccessRole, user: PeerUser) -> String {
+        const SEND: &str = "send `Authorization: Bearer TOKEN` with";
+        let flag = role.token_flag();
+        if role < AccessRole::Admin && !self.has_credentials() {
+            let problem = match user {
+                PeerUser::Same => "this server has no token files, so send no token",
+                PeerUser::Other => "this server only admits its own user, so run as that user",
+                PeerUser::Unknown => "this server can't tell which user has connected",
+            };
+            return format!("{problem}. With {flag} on the server, {SEND} a token of that file");
+        }
+        let mut hint = match self.owner_token.as_ref() {
+            Some(owner) if role == AccessRole::Admin && user == PeerUser::Same => {
+                format!("{SEND} the token in {}", owner.file.display())
+            }
+            Some(_) if role == AccessRole::Admin => format!(
+                "{SEND} the admin token whose file the driver has named at its start, or give the driver {flag}"
+            ),
+            _ => format!("{SEND} a token of the server's {flag}"),
+        };
         if self.tls.verifies_clients() {
-            hint += &format!(", or use a certificate with O=leasehold:{required}");
+            hint += &format!(", or use a certificate with O=leasehold:{role}");
         }
-        match role {
-            AccessRole::Anonymous => Err(ApiError::new(
-                StatusCode::UNAUTHORIZED,
-                format!("token missing or wrong: {hint}"),
-            )),
-            _ => forbidden(&format!(
-                "this needs the role {required}, but the client has the role {role}: {hint}"
-            )),
-        }
+        hint
     }
 }
 
@@ -255,6 +308,10 @@ pub(super) async fn check(
     let method = request.method();
     let path = request.uri().path();
     let required = match request.extensions().get::<MatchedPath>() {
+        // Prometheus runs as another user, and can't have a token of a server without token files.
+        _ if method.is_safe() && path == "/metrics" && !access.has_credentials() => {
+            AccessRole::Anonymous
+        }
         Some(route) => {
             AccessRole::required_for(method.as_str(), route.as_str()).ok_or_else(|| {
                 let detail =
@@ -276,7 +333,7 @@ pub(super) async fn check(
         .extensions()
         .get()
         .map(|PeerAddress(address)| field::display(*address));
-    if let Err(error) = access.authorize(request.headers(), role, required) {
+    if let Err(error) = access.authorize(request.headers(), &credentials, role, required) {
         // Clients without credentials must not be able to fill the log.
         match role {
             AccessRole::Anonymous => debug!(%method, path, from, "request refused"),
@@ -291,13 +348,26 @@ pub(super) async fn check(
         info!(%method, path, by, from, "request authorized");
         span = info_span!("request", by, from);
     }
-    request.extensions_mut().insert(Permission {
+    let is_command = !method.is_safe();
+    let permission = Permission {
         access,
         credentials,
         required,
         node_names,
-    });
-    let response = next.run(request).instrument(span).await;
+    };
+    request.extensions_mut().insert(permission.clone());
+    // A request can wait for a minute, for its body or for a primary.
+    let response = tokio::select! {
+        biased;
+        () = permission.revoked(), if required > AccessRole::Anonymous => {
+            let mut detail = "the token or certificate is no longer valid".to_owned();
+            if is_command {
+                detail = AdminError::outcome_unknown(&detail).to_string();
+            }
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, detail));
+        }
+        response = next.run(request).instrument(span) => response,
+    };
     Ok(([("leasehold-role", role.name())], response).into_response())
 }
 
@@ -350,12 +420,10 @@ mod tests {
         }
         let request = request.body(axum::body::Body::empty()).unwrap();
         let required = AccessRole::required_for(method, path).unwrap();
+        let credentials = Credentials::of(&request);
+        let role = access.authenticate(&credentials).role;
         access
-            .authorize(
-                request.headers(),
-                access.authenticate(&Credentials::of(&request)).role,
-                required,
-            )
+            .authorize(request.headers(), &credentials, role, required)
             .is_ok()
     }
 
@@ -384,6 +452,33 @@ mod tests {
     }
 
     #[test]
+    fn only_the_own_user_of_a_real_process_without_token_files_needs_no_token() {
+        let real = Access {
+            is_real: true,
+            ..Access::default()
+        };
+        let with_file = Access {
+            reader_tokens: Some(BearerTokens::fixed("secret")),
+            ..real.clone()
+        };
+        for (access, user, token, role) in [
+            (&real, PeerUser::Same, None, AccessRole::Node),
+            (&real, PeerUser::Same, Some("wrong"), AccessRole::Anonymous),
+            (&real, PeerUser::Other, None, AccessRole::Anonymous),
+            (&real, PeerUser::Unknown, None, AccessRole::Anonymous),
+            (&with_file, PeerUser::Same, None, AccessRole::Anonymous),
+        ] {
+            let credentials = Credentials {
+                token: token.map(str::to_owned),
+                certificate: None,
+                user,
+            };
+            let caller = access.authenticate(&credentials);
+            assert_eq!(caller.role, role, "{user:?} {token:?}");
+        }
+    }
+
+    #[test]
     fn certificate_without_a_role_does_not_replace_a_token() {
         let access = Access {
             token: Some(BearerTokens::fixed("secret")),
@@ -396,9 +491,8 @@ mod tests {
             ("leasehold:admin", "secret", AccessRole::Admin),
         ] {
             let certificate = ClientCertificate {
-                names: Vec::new(),
                 organizations: vec![organization.to_owned()],
-                expires_at: None,
+                ..ClientCertificate::default()
             };
             let request = Request::builder()
                 .extension(certificate)
@@ -420,10 +514,12 @@ mod tests {
         });
         let credentials = Credentials {
             token: None,
+            user: PeerUser::Unknown,
             certificate: Some(ClientCertificate {
                 names: vec!["a".to_owned()],
                 organizations: vec!["leasehold:node".to_owned()],
                 expires_at: Some(certificate_clock() + Duration::from_secs(1)),
+                ..ClientCertificate::default()
             }),
         };
         let Caller {

@@ -33,6 +33,7 @@ use tracing::{debug, warn};
 
 use crate::server::app::ShutdownSignal;
 use crate::server::extract::PeerAddress;
+use crate::server::peer_user::PeerUser;
 
 /// Maximum number of open connections. Those that have [released](ConnectionSlot::release) their
 /// slot, such as event streams, don't count.
@@ -103,6 +104,7 @@ async fn accept_connections(
         let (http, tls) = (http.clone(), tls.clone());
         let mut signal = signal.clone();
         tokio::spawn(async move {
+            let user = PeerUser::of(&stream);
             let mut stream = TimeoutWriter::new(stream);
             stream.set_timeout(Some(WRITE_TIMEOUT));
             let mut replaced = pin!(replaced);
@@ -123,6 +125,7 @@ async fn accept_connections(
                 slot.on_request();
                 request.extensions_mut().insert(slot.clone());
                 request.extensions_mut().insert(PeerAddress(peer));
+                request.extensions_mut().insert(user);
                 if let Some(names) = &names {
                     request.extensions_mut().insert(names.clone());
                 }

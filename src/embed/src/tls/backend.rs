@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper_rustls::{
@@ -18,7 +18,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::WantsClientCert;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{
     ClientConfig, ConfigBuilder, ConfigSide, Error, RootCertStore, ServerConfig, WantsVerifier,
@@ -45,13 +46,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// Opens the connections of an HTTP client.
 pub type Connector = HttpsConnector<HttpConnector>;
 
-/// The TLS settings of a process. The default serves plain text and trusts no server.
+/// The TLS settings of a process. The default serves plain text, trusts no server, and sends no
+/// token to another machine.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
     configs: Option<Reloaded<Arc<Configs>>>,
     verifies_clients: bool,
     /// The name that the certificates of servers must have, instead of the host in their URL.
     server_name: Option<ServerName<'static>>,
+    allows_insecure_transport: bool,
 }
 
 impl Tls {
@@ -68,13 +71,31 @@ impl Tls {
         let configs = Reloaded::load(
             paths,
             move |contents| Configs::parse(&files, contents, client_cert_auth).map(Arc::new),
+            |error, _| {
+                warn!("changed TLS files are not valid, the previous ones stay in use: {error}");
+                None
+            },
             move |configs| warnings.update(&configs.validities, certificate_clock()),
         );
         Ok(Self {
             configs: Some(configs.map_err(|error| TlsError::File(error.path, error.reason))?),
             verifies_clients: client_cert_auth,
             server_name: None,
+            allows_insecure_transport: false,
         })
+    }
+
+    /// Allows tokens and passwords to go to other machines without TLS, as `--insecure-transport`
+    /// does. Anything on the network path can then read them.
+    #[must_use]
+    pub const fn with_insecure_transport(mut self) -> Self {
+        self.allows_insecure_transport = true;
+        self
+    }
+
+    /// Whether tokens and passwords may go to other machines without TLS.
+    pub const fn allows_insecure_transport(&self) -> bool {
+        self.allows_insecure_transport
     }
 
     fn configs(&self) -> Option<Arc<Configs>> {
@@ -84,6 +105,16 @@ impl Tls {
     /// Whether each client of the server needs a certificate.
     pub const fn verifies_clients(&self) -> bool {
         self.verifies_clients
+    }
+
+    /// Whether the certificate of an open connection is still trusted. Its authority may have been
+    /// removed from the file since the handshake.
+    #[doc(hidden)]
+    pub fn still_trusts(&self, certificate: &ClientCertificate) -> bool {
+        certificate.reloads == self.reloads()
+            || self
+                .configs()
+                .is_some_and(|configs| configs.trusts(&certificate.chain))
     }
 
     /// How often the files have changed. A [`connector`](Self::connector) keeps the certificates
@@ -137,12 +168,13 @@ impl Tls {
         &self,
         stream: impl Stream,
     ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
+        let reloads = self.reloads();
         let Some(config) = self.configs().and_then(|configs| configs.server.clone()) else {
             return Ok((Box::new(stream), None));
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates();
-        let certificate = chain.and_then(client_certificate);
+        let certificate = chain.and_then(|chain| client_certificate(chain, reloads));
         Ok((Box::new(stream), certificate))
     }
 }
@@ -155,9 +187,27 @@ struct Configs {
     /// A name in the certificate of this process.
     own_name: Option<ServerName<'static>>,
     validities: Vec<CertificateValidity>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+    /// The results of [`trusts`](Self::trusts), which a server needs several times a second for
+    /// each connection that is older than these configurations.
+    verdicts: Mutex<BTreeMap<Arc<[Vec<u8>]>, bool>>,
 }
 
 impl Configs {
+    /// Whether a handshake would accept a client with this chain of certificates.
+    fn trusts(&self, chain: &Arc<[Vec<u8>]>) -> bool {
+        let verify = || {
+            let chain: Vec<_> = chain.iter().map(|der| der.as_slice().into()).collect();
+            chain.split_first().is_some_and(|(own, intermediates)| {
+                self.client_verifier
+                    .verify_client_cert(own, intermediates, UnixTime::now())
+                    .is_ok()
+            })
+        };
+        let mut verdicts = self.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
+        *verdicts.entry(Arc::clone(chain)).or_insert_with(verify)
+    }
+
     /// Builds the configurations. `contents` has the bytes of the files in this order: the trusted
     /// authorities, then the certificate and its key, if there are any.
     fn parse(
@@ -188,6 +238,8 @@ impl Configs {
                 server: None,
                 own_name: None,
                 validities,
+                client_verifier: WebPkiClientVerifier::no_client_auth(),
+                verdicts: Mutex::default(),
             });
         };
         let chain: Vec<CertificateDer> = parse_pem(cert_file, contents.get(1), "certificate")?;
@@ -214,7 +266,7 @@ impl Configs {
         };
         let verifier = verifier.map_err(|error| CredentialsError::new(ca_file, error))?;
         let server = with_versions(ServerConfig::builder_with_provider(provider()));
-        let server = server.with_client_cert_verifier(verifier);
+        let server = server.with_client_cert_verifier(Arc::clone(&verifier));
         let server = server.with_single_cert(chain.clone(), key.clone_key());
         let own_name = server_name(&chain[0]);
         let client = client.with_client_auth_cert(chain, key.clone_key());
@@ -223,6 +275,8 @@ impl Configs {
             server: Some(Arc::new(server.map_err(key_error)?)),
             own_name,
             validities,
+            client_verifier: verifier,
+            verdicts: Mutex::default(),
         })
     }
 }
@@ -328,7 +382,7 @@ fn parse_names(certificate: &CertificateDer) -> Option<(Option<String>, Vec<Gene
     Some((common.map(|name| name.value().into_owned()), alternatives))
 }
 
-fn client_certificate(chain: &[CertificateDer]) -> Option<ClientCertificate> {
+fn client_certificate(chain: &[CertificateDer], reloads: u64) -> Option<ClientCertificate> {
     let certificate = chain.first()?;
     let (common, alternatives) = parse_names(certificate).unwrap_or_default();
     let dns_names = alternatives.iter().filter_map(|name| match name {
@@ -344,6 +398,8 @@ fn client_certificate(chain: &[CertificateDer]) -> Option<ClientCertificate> {
         names,
         organizations: organizations(certificate).unwrap_or_default(),
         expires_at: validities.map(|validity| validity.until).min(),
+        chain: chain.iter().map(|der| der.to_vec()).collect(),
+        reloads,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Types that builds with and without TLS share.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use leasehold_format::model::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,10 @@ pub struct ClientCertificate {
     pub organizations: Vec<String>,
     /// When the first certificate of the client's chain expires.
     pub expires_at: Option<WallTime>,
+    /// The certificates that the client has sent, in DER, beginning with its own.
+    pub chain: Arc<[Vec<u8>]>,
+    /// How often the server's TLS files had changed when the handshake began.
+    pub reloads: u64,
 }
 
 /// When the certificates of a file are valid.

@@ -11,7 +11,9 @@ pub type Connector = HttpConnector;
 
 /// Plain text: this build has no TLS.
 #[derive(Clone, Debug, Default)]
-pub struct Tls(());
+pub struct Tls {
+    allows_insecure_transport: bool,
+}
 
 impl Tls {
     /// Fails without reading the files.
@@ -20,6 +22,19 @@ impl Tls {
     /// Always, because this build does not have the feature `tls`.
     pub const fn load(_: &TlsFiles, _client_cert_auth: bool) -> Result<Self, TlsError> {
         Err(TlsError::Unsupported)
+    }
+
+    /// Allows tokens and passwords to go to other machines without TLS, as `--insecure-transport`
+    /// does. Anything on the network path can then read them.
+    #[must_use]
+    pub const fn with_insecure_transport(mut self) -> Self {
+        self.allows_insecure_transport = true;
+        self
+    }
+
+    /// Whether tokens and passwords may go to other machines without TLS.
+    pub const fn allows_insecure_transport(&self) -> bool {
+        self.allows_insecure_transport
     }
 
     /// Changes nothing.
@@ -34,6 +49,11 @@ impl Tls {
 
     /// Always false.
     pub const fn verifies_clients(&self) -> bool {
+        false
+    }
+
+    /// Always false.
+    pub const fn still_trusts(&self, _: &ClientCertificate) -> bool {
         false
     }
 

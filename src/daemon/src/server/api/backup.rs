@@ -17,6 +17,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::server::app::{App, ShutdownSignal};
+use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, NoParameters, Query};
 
@@ -31,6 +32,7 @@ const MAX_PIN_DURATION: Duration = Duration::from_secs(15 * 60);
 pub(crate) async fn backup(
     State(app): State<App>,
     Extension(slot): Extension<ConnectionSlot>,
+    Extension(permission): Extension<Permission>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<Response, ApiError> {
     let Ok(permit) = Arc::clone(&app.backup_permits).try_acquire_owned() else {
@@ -65,7 +67,7 @@ pub(crate) async fn backup(
         Some(first) => first,
         None => return Err(ApiError::internal("internal error: see the server's log")),
     };
-    let blocks = tokio_stream::once(first).chain(ReceiverStream::new(blocks));
+    let blocks = permission.limit(tokio_stream::once(first).chain(ReceiverStream::new(blocks)));
     let headers = [
         (CONTENT_TYPE, "application/octet-stream"),
         (

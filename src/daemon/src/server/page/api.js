@@ -5,6 +5,14 @@ import { askForToken } from './token.js';
 
 const STORAGE_KEY = 'leasehold-token';
 
+// The link that a driver creates for its user has the token in the fragment, which a browser sends neither to the server nor
+// in a Referer. Take it out of the address bar and the tab's history before the first request.
+const linkedToken = new URLSearchParams(location.hash.slice(1)).get('token');
+if (linkedToken) {
+  sessionStorage.setItem(STORAGE_KEY, linkedToken);
+  history.replaceState(null, '', location.pathname + location.search);
+}
+
 /** A failed request. For an error response it has the server's message. */
 export class RequestError extends Error {}
 
@@ -54,13 +62,11 @@ export async function request(path, options = {}) {
   }
 }
 
-/** Forgets the token, so that the page asks for another one. */
-export function forgetToken() {
-  sessionStorage.removeItem(STORAGE_KEY);
+/** Asks for a token, and loads the page again with it. */
+export async function enterToken() {
+  sessionStorage.setItem(STORAGE_KEY, await askForToken(false, true));
   location.reload();
 }
-
-export const hasToken = () => sessionStorage.getItem(STORAGE_KEY) !== null;
 
 /** @param {string} path @returns {Promise<any>} */
 export const getJson = async (path) => (await request(path)).json().catch(throwNoResponse);

@@ -1,7 +1,7 @@
 // @ts-check
 // Settings of the store, and the creation of tables.
 
-import { forgetToken, hasToken } from './api.js';
+import { enterToken } from './api.js';
 import { cluster } from './cluster.js';
 import { sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
@@ -18,7 +18,7 @@ export function startSettings() {
       if (cluster.status) field(id).value = isDone ? value : cluster.status[id];
     };
   }
-  element('other-token').onclick = forgetToken;
+  element('other-token').onclick = enterToken;
   element('snapshot').onclick = () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot');
   element('create').onsubmit = (event) => {
     event.preventDefault();
@@ -35,7 +35,6 @@ function update() {
   if (!status) return;
   const { format, layout } = status;
   document.documentElement.dataset.faults = String(status.faults_allowed);
-  element('other-token').hidden = !hasToken();
   element('snapshot').hidden = layout !== 'delta';
   document.documentElement.dataset.command = status.command;
   for (const [id, value] of Object.entries({ format, layout })) {

@@ -9,17 +9,20 @@ let pending = null;
 /**
  * Asks for the token. Concurrent requests share one dialog.
  * @param {boolean} wrong whether the server has refused a token
+ * @param {boolean} [isOptional] whether Escape closes the dialog. The promise then stays pending.
  * @returns {Promise<string>}
  */
-export function askForToken(wrong) {
+export function askForToken(wrong, isOptional = false) {
   pending ??= new Promise((resolve) => {
     const dialog = /** @type {HTMLDialogElement} */ (element('token'));
     const form = /** @type {HTMLFormElement} */ (element('token-form'));
     const field = /** @type {HTMLInputElement} */ (element('token-field'));
     element('token-wrong').hidden = !wrong;
     field.value = '';
-    // The page is empty without a token, so Escape does not close the dialog.
-    dialog.oncancel = (event) => event.preventDefault();
+    dialog.oncancel = (event) => {
+      if (isOptional) pending = null;
+      else event.preventDefault();
+    };
     form.onsubmit = (event) => {
       event.preventDefault();
       if (!field.value.trim()) return;
