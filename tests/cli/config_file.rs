@@ -117,7 +117,13 @@ fn json_log_has_one_object_per_line() {
     assert!(last.contains("20 of 20 partitions served"), "{last}");
     // The final error is also a JSON object.
     fs::write(folder.path().join("token"), "0123456789abcdef").unwrap();
-    let elsewhere = ["--listen", "192.0.2.1:9", "--token-file", "token"];
+    let elsewhere = [
+        "--listen",
+        "192.0.2.1:9",
+        "--token-file",
+        "token",
+        "--insecure-transport",
+    ];
     let (code, text) = run(folder.path(), &settings, &elsewhere);
     assert_eq!(code, 1);
     let last: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();

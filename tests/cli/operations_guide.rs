@@ -1,11 +1,17 @@
 //! The examples in docs/OPERATIONS.md work.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use crate::support::PROGRAM;
-use crate::support::command::{run_command, stdout_of};
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, run_command, stdout_of};
+use crate::support::flags::SMALL_CLUSTER;
+use crate::support::processes::Node;
 use crate::support::stall::repeat_if_stalled;
 
 /// The first code block in a language.
@@ -73,6 +79,27 @@ fn systemd_units_restart_at_once_and_pause_only_after_a_short_life() {
         assert_eq!(output_after("sleep 1.1"), "");
         repeat_if_stalled(|| assert_eq!(output_after("true"), "sleep 1\n"));
     }
+}
+
+/// `systemctl restart` starts the next driver only when this one has ended.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn slow_clients_do_not_delay_the_end_of_a_driver() {
+    repeat_if_stalled(|| {
+        let mut driver =
+            BackgroundProcess::start(&mut command(".", &format!("driver {SMALL_CLUSTER}")));
+        let url = driver.wait_for_log("listening on ");
+        let mut client = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
+        client.write_all(b"GET /v1/sta").unwrap();
+        let node = Node::start_at(&url, "a", &[]);
+        node.until_serving("it serves", |groups| groups == 25);
+        node.signal("STOP");
+        let start = Instant::now();
+        driver.signal("TERM");
+        assert_eq!(driver.wait(), 0);
+        let time = start.elapsed();
+        assert!(time < Duration::from_secs(1), "{time:?}");
+    });
 }
 
 fn verify_unit(unit: &str) {

@@ -60,13 +60,15 @@ const MAX_UNSENT: u32 = 128 * 1024;
 #[cfg(target_os = "linux")]
 const LISTEN_BACKLOG: i32 = 1_024;
 
-/// Time for requests in progress when the server shuts down.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for requests in progress when the server shuts down. It is short because no lease is
+/// renewed until the next driver has started. See the test
+/// `slow_clients_do_not_delay_the_end_of_a_driver`.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Pause after an error of `accept`, such as too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress.
+/// Serves requests until `shutdown` completes, then waits briefly for requests in progress.
 /// Does not wait for upgraded connections.
 pub(crate) fn serve_connections(
     listener: TcpListener,

@@ -24,15 +24,14 @@ pub mod waiting;
 use std::sync::Arc;
 
 use leasehold_embed::BoxFuture;
-use leasehold_embed::sockets::CLOSE_TIMEOUT;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 pub use crate::server::app::Service;
 use crate::server::app::{App, MAX_NODE_CONNECTIONS, ShutdownSignal};
-use crate::server::connections::serve_connections;
+use crate::server::connections::{SHUTDOWN_TIMEOUT, serve_connections};
 
-/// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds
+/// Serves requests until `shutdown` completes. Then closes event streams, and waits briefly
 /// for other requests. The event loop should have ended, because it closes the connections to
 /// nodes.
 pub fn serve(
@@ -56,5 +55,5 @@ async fn serve_until(listener: TcpListener, service: Service, shutdown: BoxFutur
     // Give the connections to nodes some time to send their last packets. Each one holds a permit
     // until it is closed.
     let all_closed = node_permits.acquire_many(MAX_NODE_CONNECTIONS as u32);
-    let _ = timeout(CLOSE_TIMEOUT * 2, all_closed).await;
+    let _ = timeout(SHUTDOWN_TIMEOUT, all_closed).await;
 }
