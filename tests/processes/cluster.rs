@@ -271,6 +271,7 @@ impl Cluster {
             .args(["-c", script])
             .arg(program)
             .args(arguments.split(' '))
+            .env("XDG_STATE_HOME", self.directory.path())
             .current_dir(&self.directory)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -61,8 +61,8 @@ pub(crate) fn add_variables(command: Command) -> Command {
     let has_credentials = name != "import";
     command.mut_args(|flag| {
         let name = long(&flag);
-        let has_variable = (has_credentials && CREDENTIALS.contains(&name))
-            || (has_credentials && name == INSECURE_TRANSPORT)
+        let is_for_credentials = CREDENTIALS.contains(&name) || name == INSECURE_TRANSPORT;
+        let has_variable = (has_credentials && is_for_credentials)
             || (has_source && SOURCES.contains(&name))
             || (is_server && SERVER_FLAGS.contains(&name));
         if !has_variable {

@@ -13,16 +13,17 @@ let pending = null;
  * @returns {Promise<string>}
  */
 export function askForToken(wrong, isOptional = false) {
+  const dialog = /** @type {HTMLDialogElement} */ (element('token'));
+  // Escape must not close the dialog while a request waits for the token.
+  dialog.oncancel = (event) => {
+    if (isOptional) pending = null;
+    else event.preventDefault();
+  };
   pending ??= new Promise((resolve) => {
-    const dialog = /** @type {HTMLDialogElement} */ (element('token'));
     const form = /** @type {HTMLFormElement} */ (element('token-form'));
     const field = /** @type {HTMLInputElement} */ (element('token-field'));
     element('token-wrong').hidden = !wrong;
     field.value = '';
-    dialog.oncancel = (event) => {
-      if (isOptional) pending = null;
-      else event.preventDefault();
-    };
     form.onsubmit = (event) => {
       event.preventDefault();
       if (!field.value.trim()) return;
