@@ -75,6 +75,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: At the current rate, the store's disk will be almost full within a day
+      - alert: LeaseholdHistoryNotCompacted
+        expr: leasehold_history_not_compacted == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports that etcd's history is not compacted, or too rarely"
+          description: All leases stop when etcd reaches its quota. Set etcd's --auto-compaction-retention, or give the etcd user the role root and the driver `--history-compaction driver`. `compaction_warning` in /v1/status has the cause.
       - alert: LeaseholdClockSet
         expr: increase(leasehold_clock_steps_total[10m]) > 0
         labels: {severity: warning}

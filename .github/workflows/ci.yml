@@ -39,6 +39,15 @@ jobs:
           rustup toolchain install "$RUST_VERSION" --profile minimal --component clippy,rustfmt --no-self-update
           rustup default "$RUST_VERSION"
       - uses: Swatinem/rust-cache@v2
+      # Debian's Go is too old to build a current etcd.
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/cache@v4
+        with:
+          path: target/etcd
+          key: etcd-${{ runner.arch }}-${{ hashFiles('.ci/build-etcd') }}
       - run: .ci/run
 
   macos:

@@ -140,7 +140,7 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     );
 
     // The remains of a restore that was killed.
-    for key in [COPY_KEY, b"remains"] {
+    for key in [COPY_KEY, b"cluster/remains"] {
         store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
     }
     let partial = folder.path().join("partial").display().to_string();
@@ -169,7 +169,7 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
         ],
     )
     .expect_code(0);
-    assert!(store.get(b"remains", None).unwrap().is_none());
+    assert!(store.get(b"cluster/remains", None).unwrap().is_none());
     assert!(
         leasehold(".", &["verify", "--store", &new])
             .quiet_stdout()

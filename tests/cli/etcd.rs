@@ -1,5 +1,10 @@
 //! `leasehold driver --store etcd://…`, and the queries that read such a store.
 
+#[cfg(all(unix, feature = "etcd"))]
+mod compaction;
+#[cfg(all(unix, feature = "etcd"))]
+mod waiting;
+
 use crate::support::command::{Outcome, leasehold};
 
 /// Runs a command in an empty directory, which must stay empty.

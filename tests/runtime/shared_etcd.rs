@@ -10,7 +10,9 @@ use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::status::Status;
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::View;
+use leasehold_metadata::catalog::settings::HistoryCompaction;
 use leasehold_metadata::records;
+use leasehold_metadata::records::compaction::{Obstacle, find_obstacle};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metastorage::store::{Metastorage, Range, StoreError};
 use leasehold_test_util::etcd::{Etcd, put};
@@ -20,13 +22,23 @@ use crate::support::live::recover_cluster;
 
 /// Runs a cluster with ten leases. Returns its last status.
 fn run_cluster(store: &Arc<dyn Metastorage>, speed: Speed, time: Duration) -> Status {
+    run_with_settings(store, "snapshot_every = 5", speed, time)
+}
+
+/// Runs a cluster with ten leases, and with these settings of the section `[store]`.
+fn run_with_settings(
+    store: &Arc<dyn Metastorage>,
+    settings: &str,
+    speed: Speed,
+    time: Duration,
+) -> Status {
     let store = OpenStore {
         store: store.clone(),
         sled: None,
         is_shared: true,
     };
-    let scenario = "[cluster]\ntables = 2\npartitions = 5\n[store]\nsnapshot_every = 5";
-    let cluster = recover_cluster(&*store.store, scenario);
+    let scenario = format!("[cluster]\ntables = 2\npartitions = 5\n[store]\n{settings}");
+    let cluster = recover_cluster(&*store.store, &scenario);
     let view = Arc::new(View::new(store.store.clone(), Status::default()));
     let mut event_loop = EventLoop::new(cluster, store, view.clone(), speed, Some(time)).unwrap();
     let (_sender, commands) = mpsc::channel();
@@ -132,4 +144,74 @@ fn cluster_compacts_no_history_that_another_one_keeps() {
     etcd.etcdctl(&["del", "leasehold-retention:production"]);
     run_cluster(&drill, Speed::Max, Duration::from_secs(10));
     assert!(drill.compacted_revision().unwrap() > revision);
+}
+
+/// Runs a cluster for longer than it keeps its history. Returns whether it has compacted.
+fn compacts(store: &Arc<dyn Metastorage>, setting: &str) -> bool {
+    let before = store.compacted_revision().unwrap();
+    let settings = format!("retain = '10s'\nhistory-compaction = '{setting}'");
+    run_with_settings(store, &settings, Speed::Max, Duration::from_secs(70));
+    store.compacted_revision().unwrap() > before
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn history_of_another_application_is_deleted_only_on_request() {
+    let etcd = Etcd::start(&[]);
+    let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
+    assert!(compacts(&store, "auto"));
+    assert!(!compacts(&store, "external"));
+    etcd.etcdctl(&["put", "other/config", "1"]);
+    assert!(!compacts(&store, "auto"));
+    assert!(compacts(&store, "driver"));
+    etcd.etcdctl(&["del", "other/config"]);
+    assert!(compacts(&store, "auto"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn history_of_another_application_is_deleted_close_to_the_quota() {
+    let etcd = Etcd::start(&["--quota-backend-bytes=16000000"]);
+    let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
+    let other = etcd.open("other");
+    let fill_to = |bytes| {
+        while store.quota_usage().unwrap().used_bytes < bytes {
+            put(&other, "config", &vec![0; 50_000]).unwrap();
+        }
+    };
+    fill_to(9_000_000);
+    assert!(!compacts(&store, "auto"));
+    // The size in use can still fall a little, when etcd releases pages that it has copied.
+    fill_to(12_800_000);
+    compacts(&store, "external");
+    wait_until("the history is compacted", || {
+        store.compacted_revision().unwrap() > 0
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn keys_of_other_applications_are_found_between_those_of_clusters() {
+    let etcd = Etcd::start(&[]);
+    let store = etcd.open("m");
+    for prefix in ["a/b", "z"] {
+        let cluster: Arc<dyn Metastorage> = Arc::new(etcd.open(prefix));
+        // Its size records fill more than one page of the search.
+        run_cluster(&cluster, Speed::Max, Duration::from_secs(300));
+    }
+    let find = || find_obstacle(&store, HistoryCompaction::Auto).unwrap();
+    assert_eq!(find(), None);
+    for (key, shown) in [
+        ("/registry/pods/secret", "/registry/pods/"),
+        ("a/b/config", "a/b/"),
+        ("a/b/sizes0", "a/b/"),
+        ("leasehold", "leasehold"),
+        ("m/config", "m/"),
+        ("n/lease/1", "n/lease/"),
+        ("\u{ff}", "\\xc3\\xbf"),
+    ] {
+        etcd.etcdctl(&["put", key, ""]);
+        assert_eq!(find(), Some(Obstacle::ForeignKey(shown.to_owned())));
+        etcd.etcdctl(&["del", key]);
+    }
 }

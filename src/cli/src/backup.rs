@@ -18,9 +18,10 @@ use leasehold_daemon::recovery::{close_to_other_users, store_path};
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::settings::HistoryCompaction;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::copy::{check_not_nested, copy_cluster};
-use leasehold_metadata::start::{Confirmation, RestorePlan};
+use leasehold_metadata::start::{Confirmation, RestorePlan, with_history_compaction};
 use leasehold_stores::backup::{BackupReadError, BackupReader, WriteError, export};
 use leasehold_stores::files::{
     AtomicFile, NewDirectories, Readers, create_private_directory, give_to_owner_of_parent,
@@ -327,6 +328,16 @@ pub(crate) struct Restore {
     etcd: EtcdSource,
     #[command(flatten)]
     transport: TransportArgs,
+    /// Who deletes old history from the etcd of --store: auto, driver or external, as for
+    /// `leasehold init`. The setting in the backup is not used
+    #[arg(
+        long,
+        hide_short_help = true,
+        value_name = "WHO",
+        default_value = "auto",
+        requires = "store"
+    )]
+    history_compaction: HistoryCompaction,
     /// Confirm that all drivers of the cluster are stopped, so that the command does not ask
     #[arg(long, short)]
     yes: bool,
@@ -398,7 +409,8 @@ impl Restore {
         let catalog = plan.catalog();
         let (flag, place) = match etcd.zip(self.etcd.address()) {
             Some((etcd, address)) => {
-                copy_cluster(&store, catalog, &*etcd).context(address)?;
+                let catalog = with_history_compaction(catalog, self.history_compaction, &*etcd)?;
+                copy_cluster(&store, &catalog, &*etcd).context(address)?;
                 ("store", address.to_string())
             }
             None => {

@@ -116,10 +116,12 @@ impl DriverArgs {
         }
         match find_cluster(&*context.store.store) {
             // The store has no usable cluster yet, so wait for one. That includes an unreadable
-            // cluster record in a shared store (etcd), because another driver may repair it.
+            // cluster record in a shared store (etcd), because another driver may repair it,
+            // and an etcd that is unavailable.
             Err(error)
                 if matches!(error, StartError::Refused(_))
-                    || (is_shared && matches!(error, StartError::Record(_))) =>
+                    || (is_shared && matches!(error, StartError::Record(_)))
+                    || (is_shared && error.is_temporary()) =>
             {
                 print_message(&format!("listening on {}", context.url));
                 print_owner_files();
@@ -139,14 +141,24 @@ impl DriverArgs {
                 })?;
             }
         }
-        let mut started = start_driver(
-            &*context.store.store,
-            is_shared,
-            &given.settings,
-            self.cluster_id,
-            &SystemEnvironment,
-        )
-        .map_err(|error| given.start_error(error))?;
+        let mut started = loop {
+            match start_driver(
+                &*context.store.store,
+                is_shared,
+                &given.settings,
+                self.cluster_id,
+                &SystemEnvironment,
+            ) {
+                Err(error) if is_shared && error.is_temporary() => {
+                    print_message(&format!("listening on {}", context.url));
+                    warn(format!("the driver waits, because {error}"));
+                    if !context.wait_for_cluster(error.to_string(), self.run_for)? {
+                        return Ok(());
+                    }
+                }
+                started => break started.map_err(|error| given.start_error(error))?,
+            }
+        };
         for note in &started.notes {
             print_message(note);
         }

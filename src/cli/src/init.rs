@@ -22,7 +22,7 @@ use crate::args::shell::{data_flag, flag};
 use crate::args::user_settings::UserSettings;
 use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::live;
-use crate::output::{self, CommandError, counted};
+use crate::output::{self, CommandError, Context, counted};
 use crate::output_file;
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
@@ -35,6 +35,10 @@ use crate::stored_text::describe_storage;
 /// store.
 ///
 /// Unlike a simulated cluster, a real one stores its batches as columnar with deltas by default.
+///
+/// By itself, a driver deletes old history from etcd only if that holds nothing but keys of
+/// leasehold. If etcd has other keys, or its user may not compact, the command fails until you say
+/// with --history-compaction who does that.
 ///
 /// If you have lost the store and have no backup, use --cluster-id to create the cluster again,
 /// with the size that it had before. This begins a new generation, so that the nodes can't go back
@@ -54,8 +58,8 @@ use crate::stored_text::describe_storage;
   leasehold init --tables 40 --url http://127.0.0.1:7117
   leasehold init --change-cluster --replicas 5 --store etcd://10.0.0.1/prod
 
-Exit codes: 0 if the cluster is stored, 1 if the store has one already or fails,
-2 for wrong usage."
+Exit codes: 0 if the cluster is stored, 1 if the store has one already, fails or
+needs --history-compaction, 2 for wrong usage."
 )]
 pub(crate) struct Init {
     /// Create a lost cluster again, with this id. All its drivers must be stopped
@@ -173,6 +177,9 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
             remove_new_store();
         }
     })?;
+    if let Some(data) = new_data {
+        recovery::close_to_other_users(data).context(data.display())?;
+    }
     let is_unused = open.store.revision()? == 0;
     let result = initialize(&*open.store, open.is_shared, request, &SystemEnvironment);
     if result.is_err() && is_unused {

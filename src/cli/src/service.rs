@@ -17,7 +17,7 @@ use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::format_sampler::FormatSampler;
 use leasehold_daemon::recovery::{self, Instance, StoreKind, store_path};
 use leasehold_daemon::server::auth::Access;
-use leasehold_daemon::server::waiting::serve_until_initialized;
+use leasehold_daemon::server::waiting::{open_without_connecting, serve_until_initialized};
 use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::status::Status;
@@ -106,7 +106,7 @@ impl ServiceArgs {
             output_file::check_outside_store(data)?;
             ensure_restored(data)?;
         }
-        let store = recovery::open(&kind, speed)?;
+        let store = open_without_connecting(&kind, speed)?;
         let (command_queue, commands) = commands::queue();
         Ok(ServiceContext {
             runtime,

@@ -68,6 +68,11 @@ pub(crate) fn detail_lines(
     {
         lines.push(wait.clone());
     }
+    if status.compaction_warning.is_some() {
+        lines.push(
+            "etcd's history is not compacted, or too rarely: the log says what to do".to_owned(),
+        );
+    }
     if status.total_stored_bytes > 0 {
         lines.push(format!(
             "stored {} instead of {} · {}",

@@ -29,6 +29,7 @@ use tracing::warn;
 use crate::DaemonError;
 use crate::clock::{ScaledClock, Speed, driver_time};
 use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
+use crate::compaction_monitor::CompactionMonitor;
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::sample_recorder::SampleRecorder;
 use crate::state_machine::{Recovered, StateMachine};
@@ -87,6 +88,7 @@ pub struct EventLoop {
     /// revisions are never delivered before this time, so a delay can't reorder them.
     last_visible_at: LocalTime,
     tasks_run_at: Option<Instant>,
+    _compaction_monitor: Option<CompactionMonitor>,
 }
 
 impl EventLoop {
@@ -122,6 +124,7 @@ impl EventLoop {
                 SampleRecorder::new(view.clone(), speed),
             )?,
             progress_store: view.store().clone(),
+            _compaction_monitor: CompactionMonitor::start(&view)?,
             has_progress_failed: false,
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed)?,
             clock,

@@ -24,6 +24,7 @@
 pub mod clock;
 pub mod commands;
 mod commit_times;
+mod compaction_monitor;
 pub mod driver;
 pub mod environment;
 mod error;

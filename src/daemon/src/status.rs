@@ -26,6 +26,9 @@ pub struct Status {
     /// Why the active driver grants no new leases now, and for how long, if it waits for leases
     /// that the store may have lost.
     pub lease_wait: Option<String>,
+    /// If etcd's history is not compacted, or too rarely: why this driver does not compact it, and
+    /// what to do. All leases stop when etcd reaches its quota.
+    pub compaction_warning: Option<String>,
     /// Kind of the store: `sled`, `memory` or `etcd`.
     pub store: String,
     /// Data directory, if the store has one.

@@ -205,6 +205,18 @@ impl Metastorage for FaultyStore {
     fn quota_usage(&self) -> Option<QuotaUsage> {
         self.store.quota_usage()
     }
+
+    fn find_foreign_key(
+        &self,
+        markers: &[&[u8]],
+        directories: &[&[u8]],
+    ) -> Result<Option<String>, StoreError> {
+        self.store.find_foreign_key(markers, directories)
+    }
+
+    fn may_compact(&self) -> Result<bool, StoreError> {
+        self.store.may_compact()
+    }
 }
 
 struct FaultyWatch {

@@ -277,6 +277,30 @@ pub trait Metastorage: Send + Sync {
         Ok(None)
     }
 
+    /// Looks for a key of another application in a shared store. A key belongs to a cluster if it
+    /// is in one of the `directories` below the cluster's prefix. Apart from ours, a prefix counts
+    /// as a cluster if one of `markers` is the first such key. Returns the beginning of the first
+    /// other key, for a message.
+    ///
+    /// # Errors
+    /// If the store can't be read. The reason is [`ReasonKind::PermissionDenied`] if this client
+    /// may not read all keys.
+    fn find_foreign_key(
+        &self,
+        _markers: &[&[u8]],
+        _directories: &[&[u8]],
+    ) -> Result<Option<String>, StoreError> {
+        Ok(None)
+    }
+
+    /// Whether this client has the permission to [`compact`](Self::compact).
+    ///
+    /// # Errors
+    /// If the store does not reply.
+    fn may_compact(&self) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
     /// Whether writes are durable only after [`sync`](Self::sync). A crash returns such a store to
     /// an earlier state, which includes at least all writes up to the last sync.
     fn defers_sync(&self) -> bool {
@@ -303,8 +327,8 @@ pub struct QuotaUsage {
 }
 
 impl QuotaUsage {
-    /// Whether more than half of the quota is used. The driver then compacts even history that is
-    /// younger than `--retain`.
+    /// Whether more than half of the quota is used. A driver that is responsible for history
+    /// compaction then deletes even history that is younger than `--retain`.
     pub const fn needs_compaction(self) -> bool {
         self.used_bytes > self.quota_bytes / 2
     }

@@ -48,8 +48,7 @@ impl EtcdOptions {
     }
 
     /// Whether connections use TLS: the address requests it, or there is a certificate.
-    #[cfg(feature = "etcd")]
-    pub(crate) fn is_tls(&self) -> bool {
+    pub fn is_tls(&self) -> bool {
         self.address.tls || self.cacert.is_some() || self.cert.is_some()
     }
 }

@@ -1,19 +1,21 @@
-//! etcd servers for one test. They end with the test process, even if that is killed.
+//! etcd servers for one test. They end with the test process, even if that is killed. The program
+//! is the first `etcd` in `PATH`.
 #![allow(clippy::disallowed_methods, reason = "real servers take real time")]
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use leasehold_metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};
 use leasehold_stores::etcd::EtcdStore;
 use leasehold_stores::etcd_options::EtcdOptions;
 use tempfile::TempDir;
 
-use crate::{TIMEOUT, eventually, free_port};
+use crate::{TIMEOUT, eventually, free_port, wait_until};
 
 /// An etcd cluster.
 pub struct Etcd {
     members: Vec<Member>,
+    peer_ports: Vec<u16>,
 }
 
 /// One server. It keeps its data and ports when it is restarted.
@@ -58,50 +60,89 @@ impl Etcd {
         let version = Command::new("etcd").arg("--version").output();
         version.expect("etcd must be installed");
         let ports: Vec<_> = (0..2 * count).map(|_| free_port()).collect();
-        let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let (clients, peers) = ports.split_at(count);
-        let names = peers.iter().enumerate();
-        let cluster: Vec<_> = names
-            .map(|(index, peer)| format!("m{index}={}", url(peer)))
-            .collect();
-        let mut members = Vec::new();
-        for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let directory = tempfile::tempdir().unwrap();
-            let data = directory.path().join("data").display().to_string();
-            let common = [
-                ("name", format!("m{index}")),
-                ("data-dir", data),
-                (
-                    "listen-client-urls",
-                    format!("{scheme}://127.0.0.1:{client}"),
-                ),
-                (
-                    "advertise-client-urls",
-                    format!("{scheme}://127.0.0.1:{client}"),
-                ),
-                ("listen-peer-urls", url(peer)),
-                ("initial-advertise-peer-urls", url(peer)),
-                ("initial-cluster", cluster.join(",")),
-                ("heartbeat-interval", "50".to_owned()),
-                ("election-timeout", "500".to_owned()),
-            ];
-            let common = common
-                .into_iter()
-                .map(|(name, value)| format!("--{name}={value}"));
-            members.push(Member {
-                directory,
-                client_port: *client,
-                arguments: common
-                    .chain(arguments.iter().map(|argument| (*argument).to_owned()))
-                    .collect(),
-                shell: None,
-            });
-        }
-        let mut etcd = Self { members };
-        for index in 0..count {
-            etcd.start_member(index);
+        let mut etcd = Self {
+            members: Vec::new(),
+            peer_ports: peers.to_vec(),
+        };
+        for client in clients {
+            etcd.add_member(scheme, *client, arguments);
         }
         etcd
+    }
+
+    /// Starts the next member, which has its port in `peer_ports` already.
+    fn add_member(&mut self, scheme: &str, client_port: u16, arguments: &[&str]) {
+        let index = self.members.len();
+        let client = format!("{scheme}://127.0.0.1:{client_port}");
+        let peer = peer_url(self.peer_ports[index]);
+        let cluster: Vec<_> = (0..)
+            .zip(&self.peer_ports)
+            .map(|(index, port)| format!("m{index}={}", peer_url(*port)))
+            .collect();
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data").display().to_string();
+        let common = [
+            ("name", format!("m{index}")),
+            ("data-dir", data),
+            ("listen-client-urls", client.clone()),
+            ("advertise-client-urls", client),
+            ("listen-peer-urls", peer.clone()),
+            ("initial-advertise-peer-urls", peer),
+            ("initial-cluster", cluster.join(",")),
+            ("heartbeat-interval", "50".to_owned()),
+            ("election-timeout", "500".to_owned()),
+        ];
+        let common = common
+            .into_iter()
+            .map(|(name, value)| format!("--{name}={value}"));
+        self.members.push(Member {
+            directory,
+            client_port,
+            arguments: common
+                .chain(arguments.iter().map(|argument| (*argument).to_owned()))
+                .collect(),
+            shell: None,
+        });
+        self.start_member(index);
+    }
+
+    /// Adds a learner to a running cluster, and waits until it answers requests.
+    pub fn add_learner(&mut self) {
+        let index = self.members.len();
+        let port = free_port();
+        let name = format!("m{index}");
+        let peer = peer_url(port);
+        self.etcdctl(&["member", "add", &name, "--learner", "--peer-urls", &peer]);
+        self.peer_ports.push(port);
+        self.add_member("http", free_port(), &["--initial-cluster-state=existing"]);
+        wait_until("the learner answers", || {
+            let mut status = Command::new("etcdctl");
+            status.args(["endpoint", "status", "--endpoints", &self.endpoint(index)]);
+            status.output().unwrap().status.success()
+        });
+    }
+
+    /// Turns authentication on. The user `root` has the password `secret`. The user `keeper` has
+    /// the password `word` and a role of its own name, which may use the keys with these prefixes.
+    pub fn enable_users(&self, prefixes: &[&str]) {
+        let run = |command: &str| self.etcdctl(&command.split(' ').collect::<Vec<_>>());
+        run("user add root:secret");
+        run("user grant-role root root");
+        run("role add keeper");
+        for prefix in prefixes {
+            run(&format!(
+                "role grant-permission keeper --prefix=true readwrite {prefix}"
+            ));
+        }
+        run("user add keeper:word");
+        run("user grant-role keeper keeper");
+        run("auth enable");
+    }
+
+    /// Runs `etcdctl`, and returns whether it has succeeded.
+    pub fn try_etcdctl(&self, arguments: &[&str]) -> bool {
+        self.etcdctl_output(arguments).status.success()
     }
 
     /// Starts a member. Does not wait until it is ready.
@@ -177,15 +218,19 @@ impl Etcd {
 
     /// Runs `etcdctl` and returns its output.
     pub fn etcdctl(&self, arguments: &[&str]) -> String {
-        let output = Command::new("etcdctl")
+        let output = self.etcdctl_output(arguments);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn etcdctl_output(&self, arguments: &[&str]) -> Output {
+        Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
             .arg(format!("--endpoints={}", self.members[0].endpoint()))
             .args(arguments)
             .output()
-            .unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
-        String::from_utf8(output.stdout).unwrap()
+            .unwrap()
     }
 }
 
@@ -206,6 +251,10 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn peer_url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
 }
 
 /// The path of a certificate or key in `tests/data/etcd`.

@@ -48,6 +48,7 @@ fn flag_of(key: &Key) -> Option<Flag> {
         "format" => ("FORMAT", WITH_STORE),
         "layout" => ("LAYOUT", WITH_STORE),
         "retain" | "detection" | "replace-after" => ("DURATION", WITH_STORE),
+        "history-compaction" => ("WHO", &["init", "driver"]),
         "balance" => ("BY", &["run", "init", "driver", "check"]),
         "network-delay" | "clock-skew" => ("DURATION", SIMULATIONS),
         "store-latency" => ("LATENCY", SIMULATIONS),

@@ -345,8 +345,7 @@ impl EtcdArgs {
 
 /// Fails if a login would send the password to a member on another machine without TLS.
 fn check_password_is_encrypted(options: &EtcdOptions) -> Result<(), CommandError> {
-    let is_tls = options.address.tls || options.cacert.is_some() || options.cert.is_some();
-    if is_tls || options.user.is_none() {
+    if options.is_tls() || options.user.is_none() {
         return Ok(());
     }
     for member in &options.address.members {

@@ -493,6 +493,7 @@ pub(crate) struct StatusSummary {
     /// Number of partitions.
     groups: u64,
     nodes: Vec<NamedNode>,
+    pub compaction_warning: Option<String>,
 }
 
 #[derive(Deserialize)]

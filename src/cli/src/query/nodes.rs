@@ -119,6 +119,9 @@ impl Nodes {
                 if json {
                     return print_with(|out| write_json(out, &nodes));
                 }
+                if let Some(warning) = client.status()?.compaction_warning {
+                    crate::output::warn(warning);
+                }
                 let exchange: api::ExchangeStatus = client.get("/v1/peers", &[])?;
                 print_with(|out| {
                     print_nodes(out, &nodes.nodes, nodes.lease_wait.as_deref())?;

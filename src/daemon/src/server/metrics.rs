@@ -284,6 +284,11 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
             "1 if /healthz reports an error, such as a failing store, else 0",
             degraded,
         ),
+        (
+            "history_not_compacted",
+            "1 if etcd's history is not compacted, or too rarely, else 0",
+            u64::from(status.compaction_warning.is_some()),
+        ),
     ] {
         registry.register(name, help, ConstGauge::new(value));
     }

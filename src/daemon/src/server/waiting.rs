@@ -1,6 +1,7 @@
-//! The temporary server of a driver whose store has no cluster yet. It answers the health checks,
-//! and creates the cluster on `POST /v1/init`. All other requests get 503 with the reason why the
-//! driver waits. Once the store has a cluster, this server ends and the driver starts.
+//! The temporary server of a driver whose store has no cluster yet, or is unavailable. It answers
+//! the health checks, and creates the cluster on `POST /v1/init`. All other requests get 503 with
+//! the reason why the driver waits. Once the store has a cluster, this server ends and the driver
+//! starts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +10,18 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use leasehold_metadata::records::execute_request;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::start::{self, InitRequest, Initialized, StartError, find_cluster};
-use leasehold_metastorage::store::Metastorage;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tracing::warn;
 
+use crate::DaemonError;
+use crate::clock::Speed;
 use crate::environment::SystemEnvironment;
+use crate::recovery::{self, StoreKind};
 use crate::server::api::Health;
 use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
@@ -42,7 +48,24 @@ impl Waiting {
     }
 }
 
-/// Serves requests until the store has a cluster.
+/// Opens a store like [`recovery::open`], but does not connect to an etcd yet, so that a driver can
+/// wait for it.
+///
+/// # Errors
+/// If the store can't be opened, or the options for etcd are invalid.
+pub fn open_without_connecting(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
+    #[cfg(feature = "etcd")]
+    if let StoreKind::Etcd(options) = kind {
+        return Ok(OpenStore {
+            store: Arc::new(leasehold_stores::etcd::EtcdStore::new(options)?),
+            sled: None,
+            is_shared: true,
+        });
+    }
+    recovery::open(kind, speed)
+}
+
+/// Serves requests until the store has a cluster and accepts writes.
 #[allow(clippy::disallowed_methods, reason = "it polls a real store")]
 pub async fn serve_until_initialized(
     listener: TcpListener,
@@ -85,17 +108,40 @@ pub async fn serve_until_initialized(
         RequestMetrics::default(),
     );
     let initialized = async {
-        let find = |store: Arc<dyn Metastorage>| spawn_blocking(move || find_cluster(&*store));
+        let check = |store: OpenStore| spawn_blocking(move || why_not_ready(&store));
         let mut changes = state.reason.subscribe();
-        while let Ok(Err(error)) = find(state.store.store.clone()).await {
+        let mut logged = state.reason.borrow().clone();
+        loop {
+            let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+            let Ok(Some(why)) = check(state.store.clone()).await else {
+                return;
+            };
+            if why != logged {
+                warn!("the driver waits, because {why}");
+                logged.clone_from(&why);
+            }
             state.reason.send_if_modified(|reason| {
-                *reason = error.to_string();
+                *reason = why;
                 false
             });
-            let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
         }
     };
     serve_connections(listener, tls, router, Box::pin(initialized)).await;
+}
+
+/// Why a driver can't start on a store now. `None` if it can. May block.
+fn why_not_ready(open: &OpenStore) -> Option<String> {
+    if let Err(error) = find_cluster(&*open.store) {
+        return Some(error.to_string());
+    }
+    if !open.is_shared {
+        return None;
+    }
+    // The start may have to store new settings, and an etcd with an alarm answers only reads.
+    match execute_request(&*open.store, StoreRequest::Probe, None) {
+        StoreReply::Unavailable(reason) | StoreReply::Unknown(reason) => Some(reason),
+        _ => None,
+    }
 }
 
 /// `POST /v1/init`

@@ -1,6 +1,7 @@
 //! [`ClusterSettings`]: what all drivers of a cluster follow, and [`StoredSettings`], their stored
 //! form.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use leasehold_format::codec::Format;
@@ -183,6 +184,45 @@ settings! {
         /// least as long as their batches.
         #[serde(with = "text")]
         retain_sizes: Duration = Duration::from_secs(24 * 60 * 60) => key("retain-sizes", Time, Cluster);
+        /// Who deletes old history from etcd, which affects all its applications. With driver, the
+        /// active driver does. With external, etcd itself or another program does. With auto, the
+        /// driver does only while etcd holds nothing but keys of leasehold.
+        ///
+        /// `auto` is not stored, so that all releases can use a cluster that needs no choice.
+        #[serde(skip_serializing_if = "HistoryCompaction::is_auto")]
+        history_compaction: HistoryCompaction = HistoryCompaction::Auto
+            => key(HistoryCompaction::KEY, Plain, Cluster).unset_as("auto");
+    }
+}
+
+/// Who compacts the history of a store that other applications can share.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HistoryCompaction {
+    /// The active driver, but only while the store has no keys of other applications.
+    Auto,
+    /// The active driver, whatever else the store holds.
+    Driver,
+    /// etcd itself, or another program.
+    External,
+}
+
+impl HistoryCompaction {
+    /// The name of the setting.
+    pub const KEY: &str = "history-compaction";
+
+    /// Whether no user has said who compacts.
+    pub const fn is_auto(&self) -> bool {
+        matches!(self, Self::Auto)
+    }
+}
+
+impl FromStr for HistoryCompaction {
+    type Err = SettingError;
+
+    fn from_str(text: &str) -> Result<Self, SettingError> {
+        serde_json::from_value(text.into())
+            .map_err(|_| SettingError("expected auto, driver or external".to_owned()))
     }
 }
 

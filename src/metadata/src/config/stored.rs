@@ -127,7 +127,9 @@ pub(crate) fn describe_changes(
     let before = json!(stored.to_config()?);
     let after = json!(settings.to_config()?);
     let changes = ClusterConfig::keys().filter_map(|key| {
-        let old = match (key.scope, stored.is_assumed(key.name)) {
+        // A default that is never stored is known even though the cluster record lacks it.
+        let is_unknown = stored.is_assumed(key.name) && key.read(&before).is_some();
+        let old = match (key.scope, is_unknown) {
             (Scope::Shape | Scope::World, _) => return None,
             (Scope::Cluster | Scope::StoredWorld, true)
                 if settings.origin(key.name) >= Origin::File =>

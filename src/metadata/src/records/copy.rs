@@ -14,14 +14,13 @@ use thiserror::Error;
 use crate::catalog::Catalog;
 use crate::catalog::limits::FixedLimits;
 use crate::records::cluster::RECORD_KEY;
+pub use crate::records::keys::COPY_KEY;
 use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, SIZE_PACK_PREFIX, WAITS_KEY, decode_time};
 use crate::records::read::{ReadError, read};
 use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
 use crate::records::sizes::merge_transaction;
 use crate::records::write::execute_request;
 
-/// Exists while a copy is not complete. Its value identifies the copy.
-pub const COPY_KEY: &[u8] = b"cluster/restoring";
 /// Maximum number of keys that one transaction copies or deletes. etcd allows 128 operations.
 const MAX_KEYS: usize = 100;
 /// Size of the values at which a transaction is complete. etcd allows 1.5 MiB.

@@ -51,6 +51,9 @@ pub const SIZE_PACK_PREFIX: &[u8] = b"size-packs/";
 /// Prefix of the keys of buckets. A bucket replaces the old size records of 10 minutes by their
 /// sums.
 pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
+/// Exists while the copy of a cluster into this store is not complete. Its value identifies the
+/// copy.
+pub const COPY_KEY: &[u8] = b"cluster/restoring";
 
 /// Length of a [`delta_key`].
 pub(super) const DELTA_KEY_BYTES: usize = DELTA_PREFIX.len() + 8;

@@ -30,6 +30,8 @@
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`capacity`] refuses tables and settings that are too much for the store or for a driver.
+//! * [`compaction`] decides whether a driver may delete history from a shared store.
+//! * [`unmanaged_history`] reads how much history remains if it may not.
 //! * `retention` finds the history that no cluster needs any more.
 //! * `quota` compacts early and refuses new tables, before the store is full.
 //! * [`watch`] decodes the events of the store's watch.
@@ -41,6 +43,7 @@ pub mod capacity;
 pub mod checksum;
 pub mod cluster;
 mod commit;
+pub mod compaction;
 pub mod copy;
 mod history;
 mod keys;
@@ -53,6 +56,7 @@ pub mod request;
 pub(crate) mod retention;
 pub mod scenario;
 pub mod sizes;
+pub mod unmanaged_history;
 pub mod verify;
 pub mod watch;
 mod write;

@@ -13,6 +13,7 @@ use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
 use crate::records::cluster::RECORD_KEY;
+use crate::records::compaction::find_obstacle;
 use crate::records::read::ReadError;
 use crate::records::{quota, sizes};
 
@@ -21,7 +22,7 @@ const MAX_RETAINED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// The revision to compact if this cluster needs no batch that was replaced before a time. It is
 /// earlier if another cluster in the store keeps more history, and later if the store is short of
-/// space.
+/// space. Nothing expires by age in a store that this driver must not compact.
 pub(super) fn find_expired(
     store: &dyn Metastorage,
     before: ClusterTime,
@@ -29,8 +30,8 @@ pub(super) fn find_expired(
     let by_size = quota::revision_to_compact(store, store.quota_usage())?;
     let mut by_age = expired_revision(store, before)?;
     if store.is_shared() {
-        by_age = match retain_history(store, by_age) {
-            Ok(oldest_needed) => by_age.min(oldest_needed),
+        by_age = match limit_in_shared_store(store, by_age) {
+            Ok(limit) => by_age.min(limit),
             // A full store refuses the write by which this cluster announces the history that it
             // needs. The compaction that frees space must go ahead anyway.
             Err(_) if by_size.is_some() => None,
@@ -60,8 +61,9 @@ pub(crate) fn expired_revision(
 
 /// Tells the other clusters in a shared store which history this one needs: from the revision
 /// `expired` on, or all since its creation if that is `None`. Returns the oldest revision that any
-/// cluster needs, or `None` while the cluster record is lost.
-fn retain_history(
+/// cluster needs. Returns `None` if this driver must not compact, or while the cluster record is
+/// lost.
+fn limit_in_shared_store(
     store: &dyn Metastorage,
     expired: Option<Revision>,
 ) -> Result<Option<Revision>, StoreError> {
@@ -76,5 +78,8 @@ fn retain_history(
     let valid_for = catalog.retention().batches.min(MAX_RETAINED)
         + 2 * catalog.record().limits.cleanup_interval;
     let from = expired.unwrap_or(record.create_revision);
-    store.retain_history(from, valid_for).map(Some)
+    // Even a driver that does not compact announces its needs, because another cluster may compact.
+    let oldest_needed = store.retain_history(from, valid_for)?;
+    let obstacle = find_obstacle(store, catalog.settings().store.history_compaction)?;
+    Ok(obstacle.is_none().then_some(oldest_needed))
 }

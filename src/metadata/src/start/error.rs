@@ -2,10 +2,11 @@
 //! messages tell the operator what to do instead.
 
 use leasehold_format::model::identity::ClusterId;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{ReasonKind, StoreError};
 use thiserror::Error;
 
 use crate::catalog::error::SettingError;
+use crate::records::compaction::Obstacle;
 use crate::records::copy::PrefixError;
 use crate::records::{ReadError, RecordError};
 use crate::start::resize::ClusterMismatch;
@@ -68,6 +69,16 @@ impl StartError {
             Self::Setting(_) | Self::ClusterMismatch(_) | Self::WrongClusterId { .. }
         )
     }
+
+    /// Whether a shared store is in a state that passes, or that an operator can end without a
+    /// restart of this process. For example, etcd is down, is full, or denies a permission.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Store(StoreError::Unavailable(reason)) => reason.kind() != ReasonKind::BadOptions,
+            Self::Store(StoreError::Full(_) | StoreError::UnknownOutcome(_)) => true,
+            _ => false,
+        }
+    }
 }
 
 /// The store has no cluster where a command needs one, or has one where it must not.
@@ -114,6 +125,12 @@ pub enum Refusal {
         "the store has no cluster to change: check --store and --data, or remove --change-cluster"
     )]
     NothingToChange,
+    /// A driver would not compact this etcd by itself, and the user has not said who does.
+    #[error(
+        "a driver would not compact the history of this etcd, because {0}. Without history compaction, etcd fills up and all leases stop.\n{remedy}. Nothing was changed.",
+        remedy = .0.remedy()
+    )]
+    NoCompaction(Obstacle),
     /// The prefix in etcd can't be used for a new cluster.
     #[error(transparent)]
     Prefix(PrefixError),

@@ -16,6 +16,7 @@ use crate::catalog::error::SettingError;
 use crate::catalog::settings::Layout;
 use crate::config::{ClusterConfig, Origin, Settings, Surroundings};
 use crate::records::LEASE_PREFIX;
+use crate::start::compaction::check_compaction;
 use crate::start::driver::check_restore_finished;
 use crate::start::environment::Environment;
 use crate::start::error::{Refusal, StartError};
@@ -169,6 +170,7 @@ fn plan(
     };
     let id = choose_id(store, &stored, request, environment)?;
     let may_resize = request.change_cluster;
+    let is_new = stored.value.is_none();
     // The new generation skips the lost ids only below, after a resize has created its tables.
     if let Some(catalog) = &mut stored.catalog
         && request.cluster_id.is_some()
@@ -186,6 +188,10 @@ fn plan(
         may_resize,
         environment,
     )?;
+    // A stored cluster can always be changed or repaired. If no one compacts, its drivers warn.
+    if is_new {
+        check_compaction(store, start.config.store.history_compaction)?;
+    }
     start.record.identity.id = id;
     if request.cluster_id.is_some() {
         let now = environment.wall_clock();

@@ -10,6 +10,7 @@
 //! Each of them first reads the store and plans the new cluster record, and then stores that record
 //! in one conditional write. So a command that is refused changes nothing.
 
+mod compaction;
 mod driver;
 mod environment;
 mod error;
@@ -18,6 +19,7 @@ mod plan;
 mod resize;
 mod restore;
 
+pub use crate::start::compaction::with_history_compaction;
 pub use crate::start::driver::{check_restore_finished, find_cluster, plan_driver, start_driver};
 pub use crate::start::environment::Environment;
 pub use crate::start::error::{Refusal, StartError};

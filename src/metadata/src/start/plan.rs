@@ -17,7 +17,7 @@ use crate::catalog::duration::duration_text;
 use crate::catalog::error::{SettingError, UnreadableRecord};
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
-use crate::catalog::settings::StoredSettings;
+use crate::catalog::settings::{HistoryCompaction, StoredSettings};
 use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, Surroundings, stored};
 use crate::records::capacity::check_capacity;
 use crate::records::cluster::{RECORD_KEY, swap_record};
@@ -26,6 +26,7 @@ use crate::records::newer::check_not_newer;
 use crate::records::request::StoreReply;
 use crate::records::retention::expired_revision;
 use crate::records::{self, ReadError, RecordError, StoredState, outages, sizes};
+use crate::start::compaction::protect_answer;
 use crate::start::environment::Environment;
 use crate::start::error::StartError;
 use crate::start::resize::resize;
@@ -167,6 +168,11 @@ impl Start {
         set_kind(&mut record, kind, &config);
         if sizes::ends_with_earlier_version(store, time)? {
             record.needs = record.needs.max(Some(KEEPS_ALL_SIZE_RECORDS));
+        }
+        protect_answer(&mut record);
+        if settings.is_given(HistoryCompaction::KEY) && !store.is_shared() {
+            notes
+                .push("`history-compaction` has no effect, because it is only for etcd".to_owned());
         }
         check_capacity(
             store,

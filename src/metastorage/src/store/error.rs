@@ -70,6 +70,12 @@ impl StoreError {
             | Self::UnknownOutcome(reason) => Some(reason),
         }
     }
+
+    /// Whether the store has refused the request because the user lacks a permission.
+    pub fn is_permission_denied(&self) -> bool {
+        self.reason()
+            .is_some_and(|reason| reason.kind == ReasonKind::PermissionDenied)
+    }
 }
 
 impl fmt::Display for StoreError {
@@ -118,7 +124,7 @@ impl Error for StoreError {
 pub enum ReasonKind {
     /// The request breaks a rule of the store.
     BadRequest,
-    /// The options for opening the store are invalid.
+    /// The options for opening the store are invalid, or etcd refuses their user and password.
     BadOptions,
     /// The directory contains no store, or files of another program.
     NoStore,
@@ -145,6 +151,8 @@ pub enum ReasonKind {
     IncompleteCopy,
     /// A test or a simulation has injected the fault.
     Injected,
+    /// The etcd user lacks a permission.
+    PermissionDenied,
 }
 
 /// What has caused a [`StoreError`]: a kind, a message for people, and the underlying error if

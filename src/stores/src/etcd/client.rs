@@ -6,8 +6,8 @@
 //! a second write that changes nothing. See [`EtcdClient::detect_lost_write`].
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use etcd_client::{
@@ -18,6 +18,7 @@ use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
     Bytes, Op, Outcome, Reason, ReasonKind, Revision, StoreError, Transaction,
 };
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::etcd::error::{LostWrite, RequestError};
@@ -41,14 +42,16 @@ pub(crate) struct EtcdClient {
     pub recent_writes: RecentWrites,
     /// The highest revision that this process has compacted.
     pub known_compacted: AtomicU64,
+    /// Whether etcd has shown that the user may compact, and has refused no compaction since.
+    pub has_compaction_permission: AtomicBool,
     /// The highest revision that [`observe_revision`](Self::observe_revision) has received.
     latest_revision: AtomicU64,
     /// A member is defragmented only if its database file is larger than this number of bytes.
     pub defragment_above: u64,
     /// When the sizes of the members' files are due to be checked. Locked during a check.
     pub next_size_check: tokio::sync::Mutex<Option<Deadline>>,
-    /// etcd's limit for requests in bytes, once it is known.
-    request_limit: OnceLock<u64>,
+    /// etcd's limit for requests in bytes, once the client has tried to find it out.
+    request_limit: OnceCell<Option<u64>>,
     /// How many probes were sent. A probe is a write without effect, by which
     /// [`detect_lost_write`](Self::detect_lost_write) finds out whether etcd answers newer writes.
     /// Probes are numbered from 1.
@@ -66,22 +69,21 @@ impl EtcdClient {
             namespace: Namespace::new(&options.address.prefix),
             recent_writes: RecentWrites::default(),
             known_compacted: AtomicU64::new(0),
+            has_compaction_permission: AtomicBool::new(false),
             latest_revision: AtomicU64::new(0),
             defragment_above: options.defragment_above,
             next_size_check: tokio::sync::Mutex::default(),
-            request_limit: OnceLock::new(),
+            request_limit: OnceCell::new(),
             sent_probes: AtomicU64::new(0),
             answered_probe: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Checks that etcd replies, and finds out its limit for requests.
-    pub(crate) async fn connect(&self) -> Result<(), StoreError> {
-        self.revision().await?;
-        if let Some(limit) = self.read_request_limit().await {
-            let _ = self.request_limit.set(limit);
-        }
-        Ok(())
+    /// Finds out etcd's limit for requests, at the first call. Call it after etcd has replied.
+    pub(crate) async fn learn_request_limit(&self) {
+        self.request_limit
+            .get_or_init(|| self.read_request_limit())
+            .await;
     }
 
     async fn read_request_limit(&self) -> Option<u64> {
@@ -95,7 +97,7 @@ impl EtcdClient {
     /// The size of the largest request that etcd accepted when this client connected, in bytes.
     /// `None` if the client could not find it out.
     pub(crate) fn request_limit(&self) -> Option<u64> {
-        self.request_limit.get().copied()
+        self.request_limit.get().copied().flatten()
     }
 
     /// The latest revision of etcd, which also counts the writes of other applications.
@@ -216,9 +218,9 @@ impl EtcdClient {
             )));
         }
         Limits::default().check(transaction)?;
-        match self.request_limit.get() {
-            Some(limit) if encoded_size(transaction) > *limit => {
-                Err(too_large_error(transaction, *limit))
+        match self.request_limit() {
+            Some(limit) if encoded_size(transaction) > limit => {
+                Err(too_large_error(transaction, limit))
             }
             _ => Ok(()),
         }
@@ -296,9 +298,9 @@ impl EtcdClient {
             | RequestError::LostWrite(reason) => no_reply(reason),
             RequestError::NoSpace => StoreError::Full(Reason::new(
                 ReasonKind::Space,
-                "etcd's database has reached its quota (--quota-backend-bytes). Compact it, \
-                 defragment each member (`etcdctl defrag`) or raise the quota, and then clear the \
-                 alarm (`etcdctl alarm disarm`)",
+                "etcd's database has reached its quota (--quota-backend-bytes). Compact it \
+                 (`etcdctl compaction`), defragment each member (`etcdctl defrag`) or raise the \
+                 quota, and then clear the alarm (`etcdctl alarm disarm`)",
             )),
             RequestError::Rejected(error) => error,
             RequestError::Compacted | RequestError::FutureRevision | RequestError::TooLarge(_) => {

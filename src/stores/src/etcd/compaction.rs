@@ -64,7 +64,13 @@ impl Compactor {
         let Some(quota_bytes) = quota_bytes else {
             return compact_at_once(client, revision).await;
         };
-        let file = FileState::read(client, quota_bytes).await?;
+        let file = match FileState::read(client, quota_bytes).await {
+            // etcd 3.6.8 lets each user compact, but shows its status only to the role `root`.
+            Err(error) if error.is_permission_denied() => {
+                return compact_at_once(client, revision).await;
+            }
+            file => file?,
+        };
         // A future revision must fail without compacting anything. etcd refuses it if it is sent at
         // once, whereas the first steps towards it would succeed.
         if !file.needs_steps() || revision > client.revision().await? {
@@ -160,7 +166,7 @@ async fn compact_and_wait(client: &EtcdClient, revision: Revision) -> Result<(),
     let request = async { member.call(&member.client().await?, send).await };
     match timeout(client.members.timeout(), request).await {
         Ok(Ok(_) | Err(RequestError::Compacted)) => Ok(()),
-        Ok(Err(error)) => Err(client.revision_error(error, revision).await),
+        Ok(Err(error)) => Err(client.compaction_error(error, revision).await),
         Err(_) => Err(not_finished()),
     }
 }

@@ -1,6 +1,7 @@
 //! Sorts the errors of etcd and gRPC into [`RequestError`]s. What matters most is whether a failed
 //! request may have changed something, because `members.rs` sends a write again only if it has not.
-//! etcd has few status codes, so many cases are recognised by their message.
+//! etcd has few status codes, and has changed some of them between releases, so many cases are
+//! recognised by their message. The test `each_error_of_etcd_is_classified` lists them all.
 
 use std::error::Error as _;
 use std::io;
@@ -8,6 +9,18 @@ use std::io;
 use etcd_client::Error;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::{Code, ConnectError, Status};
+
+/// Parts of the messages with which a member refuses a request that it or another member can
+/// process later. The last two mean that a user or a role has changed since the login.
+const NOT_READY: [&str; 7] = [
+    "etcdserver: no leader",
+    "etcdserver: not leader",
+    "etcdserver: not capable",
+    "etcdserver: too many requests",
+    "not supported for learner",
+    "revision of auth store is old",
+    "revision in header is old",
+];
 
 /// The error of a write that is probably lost, because etcd has answered a later write first.
 /// Requests must fail with the error type of `etcd_client`, so this error travels inside an
@@ -27,8 +40,8 @@ impl From<LostWrite> for Error {
 pub enum RequestError {
     /// The member was not reached. Nothing was changed, and another member may reply.
     Unreachable(Reason),
-    /// The member can't process requests now, for example because there is no leader. Nothing was
-    /// changed.
+    /// The member can't process requests now, for example because there is no leader or because
+    /// it is a learner. Nothing was changed, and another member may reply.
     NotReady(Reason),
     /// The request was sent, but its outcome is unknown.
     UnknownOutcome(Reason),
@@ -77,13 +90,8 @@ impl RequestError {
         if let Some(message) = connection_error(status) {
             return Self::Unreachable(reason(ReasonKind::NoReply, &message));
         }
-        let not_ready = || Self::NotReady(reason(ReasonKind::NoReply, text));
-        let unavailable = |message: &str| {
-            Self::Rejected(StoreError::Unavailable(reason(
-                ReasonKind::Backend,
-                message,
-            )))
-        };
+        let rejected =
+            |kind, message: &str| Self::Rejected(StoreError::Unavailable(reason(kind, message)));
         match status.code() {
             Code::OutOfRange if has("has been compacted") => Self::Compacted,
             Code::OutOfRange if has("future revision") => Self::FutureRevision,
@@ -92,27 +100,50 @@ impl RequestError {
                 Self::TooLarge(parse_request_limit(text))
             }
             Code::ResourceExhausted if has("database space exceeded") => Self::NoSpace,
-            Code::ResourceExhausted if has("too many requests") => not_ready(),
-            Code::Unavailable if has("no leader") || has("not capable") => not_ready(),
-            Code::PermissionDenied => unavailable(&format!(
-                "{text}: the user needs the permission readwrite for the prefix (`etcdctl role \
-                 grant-permission --prefix=true`)"
-            )),
-            Code::InvalidArgument if has("authentication failed") => unavailable(text),
-            Code::InvalidArgument if has("user name is empty") => {
-                unavailable("etcd requires a user: set one with --user")
+            _ if NOT_READY.into_iter().any(has) => {
+                Self::NotReady(reason(ReasonKind::NoReply, text))
             }
-            Code::DataLoss => {
-                Self::Rejected(StoreError::Damaged(reason(ReasonKind::Backend, text)))
-            }
+            // Another server than etcd has this address.
+            Code::Unimplemented => Self::Unreachable(reason(ReasonKind::NoReply, text)),
+            Code::PermissionDenied => rejected(
+                ReasonKind::PermissionDenied,
+                &format!(
+                    "{text}: the user needs the permission readwrite for the prefix (`etcdctl role \
+                     grant-permission --prefix=true`)"
+                ),
+            ),
+            _ if has("authentication failed") => rejected(ReasonKind::BadOptions, text),
+            Code::InvalidArgument if has("user name is empty") => rejected(
+                ReasonKind::BadOptions,
+                "etcd requires a user: set one with --user",
+            ),
+            Code::InvalidArgument if has("too many operations") => rejected(
+                ReasonKind::Backend,
+                &format!("{text}: raise etcd's --max-txn-ops to at least 128"),
+            ),
+            // One member differs from the others, and all refuse writes until the alarm is cleared.
+            // `StoreError::Damaged` would halt the driver for good.
+            Code::DataLoss => rejected(
+                ReasonKind::Backend,
+                &format!(
+                    "{text}: replace the member that `etcdctl alarm list` names, and then run \
+                     `etcdctl alarm disarm`"
+                ),
+            ),
             Code::InvalidArgument => {
                 Self::Rejected(StoreError::Invalid(reason(ReasonKind::BadRequest, text)))
             }
-            Code::Unauthenticated | Code::FailedPrecondition | Code::Unimplemented => {
-                unavailable(text)
-            }
+            Code::Unauthenticated
+            | Code::FailedPrecondition
+            | Code::NotFound
+            | Code::OutOfRange => rejected(ReasonKind::Backend, text),
             _ => Self::UnknownOutcome(reason(ReasonKind::NoReply, &with_root_cause(text, status))),
         }
+    }
+
+    /// Whether etcd has refused the request because the user lacks a permission.
+    pub(crate) fn is_permission_denied(&self) -> bool {
+        matches!(self, Self::Rejected(error) if error.is_permission_denied())
     }
 }
 

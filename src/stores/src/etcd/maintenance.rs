@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_client::{Error, WatchOptions};
 use leasehold_metastorage::notify::Deadline;
-use leasehold_metastorage::store::{Revision, StoreError};
+use leasehold_metastorage::store::{Reason, ReasonKind, Revision, StoreError};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -82,8 +82,44 @@ impl EtcdClient {
                 self.known_compacted.fetch_max(revision, Ordering::Relaxed);
                 Ok(())
             }
-            Err(error) => Err(self.revision_error(error, revision).await),
+            Err(error) => Err(self.compaction_error(error, revision).await),
         }
+    }
+
+    /// Whether the user may compact. Since 3.4.42, 3.5.28 and 3.6.9, etcd allows that only to the
+    /// role `root`.
+    pub(crate) async fn may_compact(&self) -> Result<bool, StoreError> {
+        // etcd logs a warning for the request below, so it is not repeated without need.
+        if self.has_compaction_permission.load(Ordering::Relaxed) {
+            return Ok(true);
+        }
+        // This revision never exists, so nothing is deleted. etcd checks the permission first.
+        match self.compact(Revision::MAX).await {
+            Ok(()) | Err(StoreError::FutureRevision { .. }) => {
+                self.has_compaction_permission
+                    .store(true, Ordering::Relaxed);
+                Ok(true)
+            }
+            Err(error) if error.is_permission_denied() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Converts the error of a compaction up to `revision`, and takes note of a missing permission.
+    pub(crate) async fn compaction_error(
+        &self,
+        error: RequestError,
+        revision: Revision,
+    ) -> StoreError {
+        if !error.is_permission_denied() {
+            return self.revision_error(error, revision).await;
+        }
+        self.has_compaction_permission
+            .store(false, Ordering::Relaxed);
+        StoreError::Unavailable(Reason::new(
+            ReasonKind::PermissionDenied,
+            "etcd lets only a user with the role `root` compact its history",
+        ))
     }
 
     /// Defragments members whose file is mostly free, unless they were checked recently. Called
@@ -134,7 +170,11 @@ impl EtcdClient {
         };
         let status = timeout(self.members.timeout(), status).await;
         let status = status.map_err(|_| "no answer".to_owned())?;
-        let (mut client, status) = status.map_err(describe)?;
+        let (mut client, status) = match status {
+            // The member is a learner, or has no leader. The next check covers it.
+            Err(RequestError::NotReady(_)) => return Ok(()),
+            status => status.map_err(describe)?,
+        };
         let size = to_unsigned(status.db_size());
         let in_use = to_unsigned(status.raft_used_db_size());
         if !should_defragment(size, in_use, self.defragment_above) {
@@ -146,7 +186,13 @@ impl EtcdClient {
             let limit = DEFRAGMENT_TIMEOUT.as_secs();
             format!("it is not finished after {limit} s")
         })?;
-        result.map_err(|error| describe(error.into()))?;
+        match result.map_err(RequestError::from) {
+            Ok(_) => {}
+            Err(error) if error.is_permission_denied() => {
+                return Err("that needs the role `root`, so run `etcdctl defrag`".to_owned());
+            }
+            Err(error) => return Err(describe(error)),
+        }
         info!(
             "{} was defragmented, its file had {size} bytes",
             member.name

@@ -8,6 +8,7 @@
 mod client;
 mod compaction;
 mod error;
+mod foreign_keys;
 mod login;
 mod maintenance;
 mod member;
@@ -55,10 +56,20 @@ impl EtcdStore {
     /// # Errors
     /// If etcd does not reply or rejects the user, or if a TLS file is invalid.
     pub fn open(options: &EtcdOptions) -> Result<Self, StoreError> {
-        let client = Arc::new(EtcdClient::new(options)?);
-        block_on(client.connect())?;
+        let store = Self::new(options)?;
+        store.revision()?;
+        Ok(store)
+    }
+
+    /// Creates a store that connects with its first request, for a process that waits for etcd.
+    /// [`max_write_bytes`](Self::max_write_bytes) allows for etcd's limit only after a call of
+    /// [`revision`](Self::revision) has succeeded.
+    ///
+    /// # Errors
+    /// If a TLS file is invalid.
+    pub fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
         Ok(Self {
-            client,
+            client: Arc::new(EtcdClient::new(options)?),
             quota: QuotaMonitor::default(),
             compactor: Compactor::default(),
             retention: RetentionKeys::new(&options.address.prefix),
@@ -68,7 +79,11 @@ impl EtcdStore {
 
 impl Metastorage for EtcdStore {
     fn revision(&self) -> Result<Revision, StoreError> {
-        block_on(self.client.revision())
+        block_on(async {
+            let revision = self.client.revision().await?;
+            self.client.learn_request_limit().await;
+            Ok(revision)
+        })
     }
 
     fn is_shared(&self) -> bool {
@@ -122,5 +137,17 @@ impl Metastorage for EtcdStore {
     fn find_nested_prefix(&self, keys: &[&[u8]]) -> Result<Option<String>, StoreError> {
         let prefix = block_on(self.client.find_nested_prefix(keys))?;
         Ok(prefix.map(|prefix| String::from_utf8_lossy(&prefix).into_owned()))
+    }
+
+    fn find_foreign_key(
+        &self,
+        markers: &[&[u8]],
+        directories: &[&[u8]],
+    ) -> Result<Option<String>, StoreError> {
+        block_on(foreign_keys::find(&self.client, markers, directories))
+    }
+
+    fn may_compact(&self) -> Result<bool, StoreError> {
+        block_on(self.client.may_compact())
     }
 }

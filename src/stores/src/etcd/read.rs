@@ -104,9 +104,10 @@ impl EtcdClient {
                     .await
                 {
                     Ok(found) if !found.is_empty() => return Ok(Some(prefix.to_vec())),
+                    Ok(_) => {}
                     // A refusal is no error, because the etcd user may have permission only for our
                     // own prefix.
-                    Ok(_) | Err(RequestError::Rejected(_)) => {}
+                    Err(error) if error.is_permission_denied() => {}
                     Err(error) => return Err(self.read_error(error)),
                 }
             }
@@ -132,7 +133,7 @@ impl EtcdClient {
     }
 
     /// Reads keys without their values. `start` and the results include the prefix.
-    async fn read_keys(
+    pub(crate) async fn read_keys(
         &self,
         start: Vec<u8>,
         options: GetOptions,

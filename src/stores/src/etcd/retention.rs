@@ -19,7 +19,7 @@ use crate::etcd::namespace::to_signed;
 
 /// The key in which a cluster announces the history that it needs is this text, followed by the
 /// cluster's prefix.
-const KEY_PREFIX: &str = "leasehold-retention:";
+pub(crate) const KEY_PREFIX: &str = "leasehold-retention:";
 
 /// Announces in a key of etcd how much history this cluster needs, and reads the announcements of
 /// the other clusters.
@@ -46,22 +46,11 @@ impl RetentionKeys {
         from: Revision,
         valid_for: Duration,
     ) -> Result<Revision, StoreError> {
-        let entries = match self.read_and_write(client, from, valid_for).await {
-            Ok(entries) => entries,
-            // etcd refuses access to these keys, for example because the user lacks the permission.
-            // Carry on as if there were no other cluster, because without any compaction the
-            // history would fill etcd.
-            Err(RequestError::Rejected(error)) => {
-                if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
-                    warn!(
-                        "if this etcd has other clusters, each one compacts the history of all with its own --retain, because \
-                         this driver can't use the keys with the prefix `{KEY_PREFIX}`: {error}"
-                    );
-                }
-                return Ok(from);
-            }
-            Err(error) => return Err(client.read_error(error)),
-        };
+        let entries = self.allow_refusal(client, read_all(client).await)?;
+        let old = entries
+            .iter()
+            .find(|entry| entry.key() == self.own_key.as_bytes());
+        self.allow_refusal(client, self.write(client, from, valid_for, old).await)?;
         let mut oldest = from;
         for entry in &entries {
             if entry.key() != self.own_key.as_bytes()
@@ -78,21 +67,36 @@ impl RetentionKeys {
         Ok(oldest)
     }
 
-    /// Reads the retention keys of all clusters, and then sets ours to `from`. Returns the keys as
-    /// they were before that write.
-    async fn read_and_write(
+    /// Turns a missing permission into an empty result and a warning. The driver carries on,
+    /// because without any compaction the history would fill etcd.
+    fn allow_refusal<T: Default>(
+        &self,
+        client: &EtcdClient,
+        result: Result<T, RequestError>,
+    ) -> Result<T, StoreError> {
+        match result {
+            Err(error) if error.is_permission_denied() => {
+                if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
+                    warn!(
+                        "this driver can't agree with other clusters in this etcd on how much history to keep: give its \
+                         etcd user the permission readwrite for the prefix `{KEY_PREFIX}`"
+                    );
+                }
+                Ok(T::default())
+            }
+            result => result.map_err(|error| client.read_error(error)),
+        }
+    }
+
+    /// Sets our retention key to `from`. `old` is that key before the write.
+    async fn write(
         &self,
         client: &EtcdClient,
         from: Revision,
         valid_for: Duration,
-    ) -> Result<Vec<KeyValue>, RequestError> {
+        old: Option<&KeyValue>,
+    ) -> Result<(), RequestError> {
         let members = &client.members;
-        let read = members.call(RetryPolicy::Repeatable, |client| async move {
-            kv_client(&client)
-                .get(KEY_PREFIX, Some(GetOptions::new().with_prefix()))
-                .await
-        });
-        let entries = read.await?.take_kvs();
         let grant = members.call(RetryPolicy::Repeatable, |client| async move {
             client
                 .lease_client()
@@ -107,10 +111,7 @@ impl RetentionKeys {
                 .await
         });
         write.await?;
-        if let Some(old) = entries
-            .iter()
-            .find(|entry| entry.key() == self.own_key.as_bytes())
-        {
+        if let Some(old) = old {
             let revoke = members.call(RetryPolicy::Repeatable, |client| async move {
                 // The old etcd lease may have just expired. That error is dropped here, or `call`
                 // would keep retrying the request.
@@ -121,8 +122,20 @@ impl RetentionKeys {
             // itself.
             let _ = revoke.await;
         }
-        Ok(entries)
+        Ok(())
     }
+}
+
+/// Reads the retention keys of all clusters.
+async fn read_all(client: &EtcdClient) -> Result<Vec<KeyValue>, RequestError> {
+    let read = client
+        .members
+        .call(RetryPolicy::Repeatable, |client| async move {
+            kv_client(&client)
+                .get(KEY_PREFIX, Some(GetOptions::new().with_prefix()))
+                .await
+        });
+    Ok(read.await?.take_kvs())
 }
 
 fn parse_revision(entry: &KeyValue) -> Option<Revision> {

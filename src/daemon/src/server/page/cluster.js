@@ -12,6 +12,7 @@ import { notify } from './redraw.js';
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
  *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
+ *   compaction_warning: string | null,
  *   format_sample: import('./formats.js').FormatSample | null,
  *   commit_times: import('./formats.js').CommitTimes | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],

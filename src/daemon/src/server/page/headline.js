@@ -110,6 +110,9 @@ function summarize() {
   if (margin !== null && margin <= 0) {
     return { level: 'warn', title: 'The last renewal was late', details: 'It had no margin' };
   }
+  if (status.compaction_warning) {
+    return { level: 'warn', title: 'etcd is filling up with history', details: status.compaction_warning };
+  }
   if (groups === 0) return { level: 'good', title: 'No partitions', details: plural(status.nodes.length, 'node') };
   const all = `All ${plural(groups, 'partition')} served`;
   const isRecent = outage && (!isDriver() || outage.longest_ms >= MAX_PLANNED) && status.time < (outage.to ?? 0) + RECENT;

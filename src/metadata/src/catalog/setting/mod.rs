@@ -129,6 +129,8 @@ pub struct Key {
     form: Form,
     fields: &'static [&'static str],
     range: Option<Bounds>,
+    /// What the help and the messages show if the field is not serialized.
+    unset_text: &'static str,
     doc: &'static [&'static str],
     check_fields: CheckFields,
 }
@@ -169,6 +171,7 @@ pub const fn key(name: &'static str, form: Form, scope: Scope) -> Key {
         form,
         fields: &[],
         range: None,
+        unset_text: "none",
         doc: &[],
         check_fields: |_| Ok(()),
     }
@@ -179,6 +182,11 @@ impl Key {
     pub const fn range(mut self, min: u64, max: u64) -> Self {
         self.range = Some(Bounds { min, max });
         self
+    }
+
+    /// Names the value that the setting has if its field is not serialized.
+    pub const fn unset_as(self, unset_text: &'static str) -> Self {
+        Self { unset_text, ..self }
     }
 
     /// Names the serialized fields, if they differ from the declared one.
@@ -217,7 +225,7 @@ impl Key {
     /// line.
     pub fn text(&self, settings: &impl Serialize) -> String {
         self.value(settings)
-            .map_or("none".to_owned(), |value| to_text(&value))
+            .map_or(self.unset_text.to_owned(), |value| to_text(&value))
     }
 
     /// Its name in a section of a file. `None` if it can't be there.

@@ -47,17 +47,7 @@ fn silent_or_missing_server_is_reported() {
 fn user_needs_the_password_and_permissions() {
     let etcd = Etcd::start(&[]);
     drop(etcd.open("ours"));
-    for command in [
-        "user add root:secret",
-        "user grant-role root root",
-        "role add keeper",
-        "role grant-permission keeper --prefix=true readwrite ours/",
-        "user add keeper:word",
-        "user grant-role keeper keeper",
-        "auth enable",
-    ] {
-        etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
-    }
+    etcd.enable_users(&["ours/"]);
     let options = |prefix, user| EtcdOptions {
         user,
         ..etcd.options(prefix)
@@ -67,7 +57,19 @@ fn user_needs_the_password_and_permissions() {
     let revision = put(&keeper, "a", b"").unwrap().revision;
     let event = watch.next(Duration::ZERO).unwrap();
     assert_eq!(event.map(|event| event.revision), Some(revision));
-    keeper.compact(revision).unwrap();
+
+    // Whether this user may compact depends on the version of etcd.
+    let may_compact = keeper.may_compact().unwrap();
+    assert_eq!(keeper.compacted_revision(), Ok(0));
+    let compaction = ["--user=keeper:word", "compaction", &revision.to_string()];
+    assert_eq!(may_compact, etcd.try_etcdctl(&compaction));
+    match keeper.compact(revision) {
+        Ok(()) => assert!(may_compact),
+        Err(error) => assert!(!may_compact && error.to_string().contains("role `root`")),
+    }
+    let root = EtcdStore::open(&options("ours", user("root", "secret"))).unwrap();
+    assert_eq!(root.may_compact(), Ok(true));
+    assert_eq!(keeper.quota_usage().unwrap().quota_bytes, 2 << 30);
 
     for (prefix, user, expected) in [
         ("ours", None, "--user"),
@@ -226,4 +228,25 @@ fn token_of_a_longer_log_is_replaced() {
     etcd.start_member(0);
     enable_users(&etcd, 0);
     store.revision().unwrap();
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn requests_pass_over_a_learner() {
+    let mut etcd = Etcd::start(&[]);
+    drop(etcd.open("ours"));
+    etcd.add_learner();
+    let address = format!("etcd://{},{}/ours", etcd.endpoint(1), etcd.endpoint(0));
+    let options = EtcdOptions {
+        address: address.parse().unwrap(),
+        ..etcd.options("ours")
+    };
+    // Each new store sends its first request to the learner.
+    let store = || EtcdStore::new(&options).unwrap();
+    let revision = put(&store(), "a", b"").unwrap().revision;
+    assert_eq!(store().revision(), Ok(revision));
+    let event = store().watch(b"", 1).unwrap().next(TIMEOUT).unwrap();
+    assert_eq!(event.map(|event| event.revision), Some(revision));
+    assert_eq!(store().may_compact(), Ok(true));
+    store().compact(revision).unwrap();
 }

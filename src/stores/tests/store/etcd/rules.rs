@@ -6,30 +6,55 @@
 use std::error::Error as _;
 
 use etcd_client::Error;
+use leasehold_metastorage::store::{ReasonKind, StoreError};
 use leasehold_stores::etcd::{RequestError, should_defragment};
 use tonic::{Code, Status};
 
+fn classify(code: Code, text: &str) -> RequestError {
+    Error::GRpcStatus(Status::new(code, text)).into()
+}
+
+/// The name of the class of an error, as `etcd-errors.txt` explains it.
+fn class_of(error: &RequestError) -> &'static str {
+    match error {
+        RequestError::Unreachable(_) | RequestError::NotReady(_) => "next-member",
+        RequestError::UnknownOutcome(_) | RequestError::LostWrite(_) => "unknown",
+        RequestError::Compacted | RequestError::FutureRevision => "revision",
+        RequestError::TooLarge(_) => "too-large",
+        RequestError::NoSpace => "full",
+        RequestError::Rejected(StoreError::Unavailable(reason)) => match reason.kind() {
+            ReasonKind::BadOptions => "login",
+            ReasonKind::PermissionDenied => "denied",
+            _ => "wait",
+        },
+        RequestError::Rejected(StoreError::Invalid(_)) => "invalid",
+        RequestError::Rejected(error) => panic!("a driver would not wait after {error}"),
+    }
+}
+
 #[test]
-fn classifies_errors_by_outcome() {
-    let classify = |code, text| RequestError::from(Error::GRpcStatus(Status::new(code, text)));
+fn each_error_of_etcd_is_classified() {
+    let table = include_str!("../../data/etcd-errors.txt");
+    let rows = table
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    for row in rows {
+        let (class, rest) = row.split_once(' ').unwrap();
+        let (name, text) = rest.trim_start().split_once(' ').unwrap();
+        let mut codes = (1..=16).map(Code::from_i32);
+        let code = codes.find(|code| format!("{code:?}") == name).unwrap();
+        assert_eq!(class_of(&classify(code, text.trim_start())), class, "{row}");
+    }
+}
+
+#[test]
+fn limit_for_requests_is_read_from_the_error() {
     let text = "grpc: received message larger than max (4712658 vs. 2097152)";
     let error = classify(Code::ResourceExhausted, text);
     assert_eq!(error, RequestError::TooLarge(Some(1_572_864)));
     let text = "grpc: received message larger than max";
     let error = classify(Code::ResourceExhausted, text);
     assert_eq!(error, RequestError::TooLarge(None));
-    let text = "etcdserver: mvcc: database space exceeded";
-    let error = classify(Code::ResourceExhausted, text);
-    assert_eq!(error, RequestError::NoSpace);
-    for text in [
-        "etcdserver: request timed out",
-        "etcdserver: leader changed",
-    ] {
-        let error = classify(Code::Unavailable, text);
-        assert!(matches!(error, RequestError::UnknownOutcome(_)));
-    }
-    let error = classify(Code::Unavailable, "etcdserver: no leader");
-    assert!(matches!(error, RequestError::NotReady(_)));
 }
 
 #[test]
@@ -38,9 +63,9 @@ fn status_of_etcd_is_the_source_of_the_error() {
     let RequestError::Rejected(error) = Error::GRpcStatus(status).into() else {
         panic!("the request is not rejected");
     };
-    assert_eq!(
-        error.to_string(),
-        "the store is damaged: etcdserver: corrupt cluster"
+    assert!(
+        error.to_string().contains("etcdctl alarm disarm"),
+        "{error}"
     );
     let source: &Status = error.source().unwrap().downcast_ref().unwrap();
     assert_eq!(source.code(), Code::DataLoss);

@@ -1,0 +1,57 @@
+//! Makes sure that a cluster does not begin in an etcd whose history no one compacts.
+
+use leasehold_metastorage::store::Metastorage;
+use semver::Version;
+use serde_json::json;
+
+use crate::catalog::Catalog;
+use crate::catalog::record::ClusterRecord;
+use crate::catalog::settings::HistoryCompaction;
+use crate::records::compaction::find_obstacle;
+use crate::start::error::{Refusal, StartError};
+
+/// The first release that keeps the settings that it does not know.
+const KEEPS_UNKNOWN_SETTINGS: Version = Version::new(0, 2, 0);
+
+/// Checks that a driver would compact the store by itself, or that the user has said who does. The
+/// user's answer is not checked, because the drivers may log in as another etcd user.
+pub(super) fn check_compaction(
+    store: &dyn Metastorage,
+    setting: HistoryCompaction,
+) -> Result<(), StartError> {
+    if setting.is_auto()
+        && let Some(obstacle) = find_obstacle(store, setting)?
+    {
+        return Err(Refusal::NoCompaction(obstacle).into());
+    }
+    Ok(())
+}
+
+/// Shuts out the releases that would drop the user's answer from a cluster record.
+pub(super) fn protect_answer(record: &mut ClusterRecord) {
+    if record.settings.chosen.contains_key(HistoryCompaction::KEY) {
+        record.needs = record.needs.take().max(Some(KEEPS_UNKNOWN_SETTINGS));
+    }
+}
+
+/// The cluster record of a backup, for the etcd `target`. `setting` replaces the one in the backup,
+/// which may have been chosen for another etcd. May block.
+///
+/// # Errors
+/// If the store fails, or if `setting` is `auto` and a driver would not compact the store.
+pub fn with_history_compaction(
+    catalog: &Catalog,
+    setting: HistoryCompaction,
+    target: &dyn Metastorage,
+) -> Result<Catalog, StartError> {
+    check_compaction(target, setting)?;
+    let mut record = catalog.record().clone();
+    let chosen = &mut record.settings.chosen;
+    if setting.is_auto() {
+        chosen.remove(HistoryCompaction::KEY);
+    } else {
+        chosen.insert(HistoryCompaction::KEY.to_owned(), json!(setting));
+    }
+    protect_answer(&mut record);
+    Ok(Catalog::new(record))
+}
