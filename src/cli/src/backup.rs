@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_daemon::recovery::{close_to_other_users, store_path};
+use leasehold_daemon::recovery::store_path;
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::DurationExt;
@@ -548,11 +548,7 @@ impl NewDataDirectory {
     pub(crate) fn finish(self) -> Result<(), CommandError> {
         let name = &self.data.display();
         // The store has the contents of a backup or a dump, which other users can't read either.
-        if let Err(error) = close_to_other_users(self.temp_directory.path()) {
-            output::warn(format!(
-                "other users may be able to read the store in {name}: {error}. Restrict it with chmod"
-            ));
-        }
+        output_file::close_store_to_other_users(self.temp_directory.path(), &self.data);
         rename_closed_store(&self.store(), &store_path(&self.data)).context(name)?;
         give_to_owner_of_parent(&store_path(&self.data));
         drop(self.temp_directory);

@@ -12,7 +12,6 @@ use leasehold_daemon::driver::DriverRuntime;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
-use leasehold_daemon::recovery::close_to_other_users;
 use leasehold_daemon::state_machine::StateMachine;
 use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
@@ -27,6 +26,7 @@ use crate::args::ProtocolArgs;
 use crate::args::shell::flag;
 use crate::args::user_settings::UserSettings;
 use crate::output::{CommandError, counted, print_message, warn};
+use crate::output_file::close_store_to_other_users;
 use crate::owner_token::OwnerFiles;
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::service::{ServiceArgs, ServiceContext, check_new_cluster, check_real_settings};
@@ -212,13 +212,8 @@ impl DriverArgs {
     fn close_to_strangers(&self, context: &mut ServiceContext) -> Option<OwnerFiles> {
         context.access.is_real = true;
         let data = self.service.directory();
-        if let Some(data) = data
-            && let Err(error) = close_to_other_users(data)
-        {
-            warn(format!(
-                "other users may be able to read the store in {}: {error}. Restrict it with chmod",
-                data.display()
-            ));
+        if let Some(data) = data {
+            close_store_to_other_users(data, data);
         }
         if context.access.admin_tokens.is_some() {
             return None;

@@ -22,8 +22,8 @@ use crate::args::shell::{data_flag, flag};
 use crate::args::user_settings::UserSettings;
 use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::live;
-use crate::output::{self, CommandError, Context, counted};
-use crate::output_file;
+use crate::output::{self, CommandError, counted};
+use crate::output_file::{self, close_store_to_other_users};
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
 use crate::stored_text::describe_storage;
@@ -178,7 +178,7 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
         }
     })?;
     if let Some(data) = new_data {
-        recovery::close_to_other_users(data).context(data.display())?;
+        close_store_to_other_users(data, data);
     }
     let is_unused = open.store.revision()? == 0;
     let result = initialize(&*open.store, open.is_shared, request, &SystemEnvironment);

@@ -4,12 +4,23 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold_daemon::recovery::{INSTANCE_FILE, store_path};
+use leasehold_daemon::recovery::{INSTANCE_FILE, close_to_other_users, store_path};
 use leasehold_stores::files::{directory_of, is_same_file, link_chain, write_atomically};
 use leasehold_stores::links::check_symlink;
 use leasehold_stores::sled::{is_database_file, is_store};
 
-use crate::output::{CommandError, Context};
+use crate::output::{CommandError, Context, warn};
+
+/// Makes the store in the directory `data` private, or warns if its file system does not allow
+/// that. The warning calls the directory `name`.
+pub(crate) fn close_store_to_other_users(data: &Path, name: &Path) {
+    if let Err(error) = close_to_other_users(data) {
+        warn(format!(
+            "other users may be able to read the store in {}: {error}. Restrict it with chmod",
+            name.display()
+        ));
+    }
+}
 
 /// Checks that an output can be written, before the work that fills it. `others` are the other
 /// files of the command.

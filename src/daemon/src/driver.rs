@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::membership::Member;
-use leasehold_driver::messages::{Input, Output};
+use leasehold_driver::messages::{Input, Output, Reconnects};
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
 use leasehold_embed::clock::wall_clock;
@@ -378,9 +378,12 @@ impl StateMachine for DriverRuntime {
         duration: Duration,
         call: CallId,
         reply: StoreReply,
+        reconnects: Reconnects,
     ) -> LocalTime {
         self.now += duration;
-        self.step(DriverInput::Placement(Input::Reply(call.id, reply)));
+        self.step(DriverInput::Placement(Input::Reply(
+            call.id, reply, reconnects,
+        )));
         self.now
     }
 

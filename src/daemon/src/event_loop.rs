@@ -455,7 +455,9 @@ impl EventLoop {
             Speed::Times(_) => latency.max(store_time.floor_micros()),
             Speed::Max => latency,
         };
-        let completed_at = self.machine.complete_store_call(duration, call, reply);
+        let completed_at =
+            self.machine
+                .complete_store_call(duration, call, reply, self.store.reconnects());
         if let Some(write) = write {
             let time = self.stored_time(completed_at);
             let stored = self.store.on_written_batch(write, time);

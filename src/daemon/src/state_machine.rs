@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::election::Role;
+use leasehold_driver::messages::Reconnects;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::NodeId;
@@ -85,6 +86,7 @@ pub trait StateMachine: Send {
         duration: Duration,
         call: CallId,
         reply: StoreReply,
+        reconnects: Reconnects,
     ) -> LocalTime;
 
     /// Takes a revision from the store's watch, which the drivers and nodes may see from `at` on.

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use leasehold_driver::messages::Reconnects;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
@@ -289,6 +290,12 @@ impl StoreClient {
     /// Fits the time-outs of the store to another lease interval.
     pub(crate) fn set_lease_interval(&self, interval: Duration) {
         self.store.store.set_lease_interval(interval);
+    }
+
+    /// How often the store has answered over a new connection. It includes each call that has
+    /// completed.
+    pub(crate) fn reconnects(&self) -> Reconnects {
+        Reconnects(self.store.store.reconnects())
     }
 
     /// Whether calls run on threads, while cluster time advances.

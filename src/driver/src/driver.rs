@@ -426,7 +426,9 @@ impl Driver {
                 );
                 self.step_placement(clocks, Input::Start, out);
             }
-            DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own_request(id) => {
+            DriverInput::Placement(Input::Reply(id, reply, _))
+                if RecordSync::is_own_request(id) =>
+            {
                 let due_changes = |catalog: &Catalog| {
                     if !std::ptr::eq(catalog, &*self.catalog) {
                         // The reply has brought a new version of the cluster record. The planned
@@ -451,8 +453,15 @@ impl Driver {
                     )
                 };
                 let availability = |node: &NodeName| self.placement.availability(node);
-                self.record
-                    .on_reply(clocks.coarse_now(), id, reply, &availability, due_changes);
+                let epoch = self.placement.active_epoch();
+                self.record.on_reply(
+                    clocks.coarse_now(),
+                    id,
+                    reply,
+                    epoch,
+                    &availability,
+                    due_changes,
+                );
             }
             DriverInput::Placement(Input::Topology(watchers)) => {
                 self.watchers = *watchers;
@@ -486,7 +495,7 @@ impl Driver {
                 // record first, so that it becomes active with the present tables and settings. If
                 // the stored record is missing, damaged or outdated, the driver at once begins to
                 // write its own copy back.
-                if let Input::Reply(_, StoreReply::Read(stored)) = &input {
+                if let Input::Reply(_, StoreReply::Read(stored), _) = &input {
                     if self.record.observe(stored.record.as_ref()) {
                         self.record.poll(clocks.coarse_now(), Duration::ZERO);
                     }
@@ -495,7 +504,7 @@ impl Driver {
                 // This reply can make the driver take over, which it must not do with a clock that
                 // is behind the timestamps in the store. So the driver first checks its clock
                 // against the timestamps in the reply.
-                if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
+                if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored), _) =
                     &input
                 {
                     let taken_over_at = stored.epoch.takeover.map(|id| id.time);
@@ -790,6 +799,7 @@ impl Driver {
             return;
         };
         self.endpoint.add_unmeasured(jump);
+        self.placement.record_possible_freeze();
         // A single driver can't have been replaced during a freeze, because it locks the store
         // until its process ends.
         if self.config.has_other_drivers {

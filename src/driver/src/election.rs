@@ -171,7 +171,8 @@ impl Election {
         step: &mut Step<'_>,
     ) {
         // Any heartbeat counts, even one with a lower revision than the last, because revisions go
-        // back when the store is restored.
+        // back when the store is restored. The deletion of the heartbeat counts too, or the store
+        // would refuse the next takeover. See the scenario `heartbeat-and-epoch-lost`.
         if let Some(heartbeat) = heartbeat {
             self.takeover.heartbeat = heartbeat;
             self.takeover.heartbeat_seen_at = step.now;
@@ -301,7 +302,6 @@ impl Election {
                 takeover: Some(id),
             },
             batch_time: id.time,
-            last_stored: None,
         };
         let read_at = now + self.takeover.activation_delay;
         self.state = State::Reading(own, Tenure::default(), read_at);
@@ -359,6 +359,7 @@ impl Election {
                 inject!(ReadConfirmsEpoch, let confirmation = EpochConfirmation {
                     sent_at: step.store.last_success_sent_at.unwrap_or_default(),
                     answered_at: step.now,
+                    ..confirmation
                 });
                 let held_until = self
                     .last_known_expiration

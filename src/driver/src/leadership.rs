@@ -285,6 +285,13 @@ impl Leadership {
         let last_tick = self.tenure.last_tick.replace(Tick { now, time });
         let delay = last_tick.map_or(Duration::ZERO, |last| now - (last.now + timings.tick));
         self.offers.tick(time, delay, step);
+        // During a long pause of the driver, a node may have crashed or restarted after it had
+        // agreed to take a lease. Publishing that lease would leave its partition unserved for
+        // another lease interval. See the scenario `acceptance-from-before-a-pause`.
+        if delay > timings.lease_interval && step.rules.repeats_offers {
+            self.offers.ask_again(self.leases.batch(), time, step);
+            self.moves.handovers.remove_successors(|_| true);
+        }
         self.leases.ledger.forget_done();
         let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
         if let Some(sent_at) = self.writer.unstored_since() {

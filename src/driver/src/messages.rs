@@ -23,7 +23,7 @@ use leasehold_metadata::records::request::{StoreReply, StoreRequest, WriteCause}
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 
-pub use crate::ledger::lost::WaitReason;
+pub use crate::ledger::lost::{Reconnects, WaitReason};
 
 /// The clocks of a placement driver at one step. Both must be rounded down to a millisecond.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -50,13 +50,14 @@ pub enum Input {
     /// These groups are new or have other replicas. The assignment is `None` for a group that was
     /// removed.
     Assignments(Vec<(GroupId, Option<Assignment>)>),
-    /// The store's reply to an [`Output::Store`] request.
-    Reply(RequestId, StoreReply),
+    /// The store's reply to an [`Output::Store`] request, and how often the driver's process had
+    /// reconnected to the store when that reply arrived.
+    Reply(RequestId, StoreReply, Reconnects),
     /// The store's watch has delivered a new epoch or heartbeat.
     Observed {
         /// The revision of the new epoch, if a driver has taken over.
         epoch: Option<Revision>,
-        /// Revision of the active driver's new heartbeat.
+        /// The new revision of the heartbeat's key, which is 0 if that key was deleted.
         heartbeat: Option<Revision>,
         /// The number of nodes with which the active driver has contact. Its heartbeat only has
         /// this number if it is too low to keep all groups served, so that a standby can take
@@ -97,7 +98,7 @@ impl Input {
     pub fn from_watch(event: &WatchedRevision) -> impl Iterator<Item = Self> + use<> {
         let observed = Self::Observed {
             epoch: event.is_new_epoch.then_some(event.revision),
-            heartbeat: (event.heartbeat.is_some() && !event.is_new_epoch).then_some(event.revision),
+            heartbeat: event.heartbeat_revision,
             reached_nodes: event.reached_nodes,
             waits: event.waits,
         };

@@ -25,11 +25,12 @@ use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold_metadata::catalog::timings::{ReplacedTimings, Timings};
 use leasehold_metadata::outages::{DriverActivity, OutageDetector};
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{Epoch, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
 use crate::election::{Election, Role};
 use crate::injected;
+use crate::leadership::Leadership;
 use crate::ledger::lost::EpochConfirmation;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, LeaseWait, Output, RequestId};
@@ -330,6 +331,11 @@ impl PlacementDriver {
         self.knows_all_leases() && self.in_force.has_outlasted(replaced)
     }
 
+    /// The driver's epoch, if it is active.
+    pub(crate) fn active_epoch(&self) -> Option<Epoch> {
+        self.election.leadership().map(Leadership::epoch)
+    }
+
     /// Whether the driver is active, suspects that its machine was frozen, and has not stored a
     /// write since. Its clock may then be behind, and another driver may have replaced it.
     pub(crate) fn has_unmeasured_time(&self) -> bool {
@@ -348,6 +354,12 @@ impl PlacementDriver {
         self.config.has_other_drivers
             && self.config.rules.waits_for_lost_leases
             && lost.has_long_gap(self.clocks.monotonic, &self.timings())
+    }
+
+    /// Tells the outage detector that the machine may have been frozen, so that cluster time has
+    /// stood still.
+    pub(crate) fn record_possible_freeze(&mut self) {
+        self.recorder.outages.evidence.record_possible_freeze();
     }
 
     /// Resets the hybrid clock of a standby that has set its clock back to match cluster time.
@@ -498,10 +510,13 @@ impl Dispatcher<'_> {
             (Input::ClockJumped(length), _) => self.election.on_clock_jump(length, roster, step),
             // The driver has asked the store which revisions are older than the retention time for
             // batches. It now requests a history compaction, which deletes them.
-            (Input::Reply(_, StoreReply::Expired(Some(revision))), Some(_)) => {
+            (Input::Reply(_, StoreReply::Expired(Some(revision)), _), Some(_)) => {
                 step.send_once(StoreRequest::Compact(revision));
             }
-            (Input::Reply(id, reply), _) => self.on_reply(id, reply),
+            (Input::Reply(id, reply, reconnects), _) => {
+                step.store.record_reconnects(reconnects);
+                self.on_reply(id, reply);
+            }
             (
                 Input::Observed {
                     epoch,

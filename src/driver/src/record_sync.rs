@@ -29,7 +29,7 @@ use leasehold_metadata::catalog::command::{
 use leasehold_metadata::catalog::error::UnreadableRecord;
 use leasehold_metadata::catalog::members::Availability;
 use leasehold_metadata::catalog::record::ClusterRecord;
-use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{Epoch, RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Bytes;
 
 use crate::messages::{DriverEvent, RequestId};
@@ -249,12 +249,14 @@ impl RecordSync {
     ///
     /// `due_changes` returns a new cluster record if the driver itself has changes to make, such as
     /// adding a node that has connected. Those changes are stored before any command of an
-    /// operator.
+    /// operator. If the driver is active, it passes its `epoch`, and the store then refuses those
+    /// changes once another driver has taken over.
     pub(crate) fn on_reply(
         &mut self,
         now: LocalTime,
         id: RequestId,
         reply: StoreReply,
+        epoch: Option<Epoch>,
         availability: &dyn Fn(&NodeName) -> Availability,
         due_changes: impl FnOnce(&Catalog) -> Option<ClusterRecord>,
     ) {
@@ -265,6 +267,15 @@ impl RecordSync {
                         .push(SyncOutput::Event(DriverEvent::RecordRestored));
                 }
                 Some(new.encoded().clone())
+            }
+            // The record is unchanged, so the store has refused the write for its epoch. The driver
+            // will step down soon, and trying again at once would only load the store. See the
+            // scenario `replaced-driver-stores-downtime`.
+            (Some(StoreRequest::SwapRecord(swap)), StoreReply::Record(stored))
+                if swap.epoch.is_some() && stored == swap.expected =>
+            {
+                self.pending = None;
+                return;
             }
             (Some(_), StoreReply::Record(stored)) => stored,
             (Some(_), StoreReply::Unencodable(reason)) => return self.on_refused(now, reason),
@@ -300,6 +311,7 @@ impl RecordSync {
                 expected: stored,
                 new: self.catalog.clone(),
                 before_command: None,
+                epoch: None,
             };
             return self.send(now, StoreRequest::SwapRecord(swap));
         }
@@ -314,6 +326,7 @@ impl RecordSync {
                     expected: stored,
                     new: Arc::new(next),
                     before_command: is_command.then(|| self.catalog.clone()),
+                    epoch: epoch.filter(|_| !is_command),
                 };
                 self.send(now, StoreRequest::SwapRecord(swap));
             }
@@ -445,6 +458,7 @@ mod tests {
             LocalTime::ZERO,
             sync.id,
             reply,
+            None,
             &|_| Availability::TakesLeases,
             |_| None,
         );
@@ -479,6 +493,7 @@ mod tests {
             LocalTime::ZERO,
             sync.id,
             conflict,
+            None,
             &|_| Availability::TakesLeases,
             other_change,
         );

@@ -25,7 +25,7 @@ use leasehold_metadata::records::MAX_READ_ATTEMPTS;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 use crate::ledger::lost::EpochConfirmation;
-use crate::messages::{DriverEvent, Output, RequestId};
+use crate::messages::{DriverEvent, Output, Reconnects, RequestId};
 
 /// The pending store requests of one driver.
 #[derive(Debug, Default)]
@@ -36,7 +36,8 @@ pub(crate) struct StoreLink {
     /// moment since then.
     pub last_success_sent_at: Option<LocalTime>,
     /// When the driver's newest stored takeover, heartbeat or batch was sent and acknowledged. The
-    /// driver had the epoch when that write was stored.
+    /// driver had the epoch when that write was stored. The number of reconnects is that of the
+    /// newest reply to any request.
     pub last_confirmation: EpochConfirmation,
     /// Whether the store's last reply said that it is full or can't be reached. Replies with an
     /// unknown outcome don't change this. If an outage begins meanwhile, the outage log names the
@@ -80,7 +81,12 @@ impl PendingRequest {
     }
 
     /// Works out the outcome of the request from its final `reply`, which has arrived at `now`.
-    fn finish(self, mut reply: StoreReply, now: LocalTime) -> FinishedRequest {
+    fn finish(
+        self,
+        mut reply: StoreReply,
+        now: LocalTime,
+        reconnects: Reconnects,
+    ) -> FinishedRequest {
         use StoreRequest::{Heartbeat, TakeEpoch, Write};
 
         let sent_at = self.timer.started_at;
@@ -110,6 +116,7 @@ impl PendingRequest {
             confirmation: confirms_epoch.then_some(EpochConfirmation {
                 sent_at,
                 answered_at,
+                reconnects,
             }),
         }
     }
@@ -183,6 +190,13 @@ impl StoreLink {
         )
     }
 
+    /// Records how often the process has reconnected to the store. Call it before the reply that
+    /// has brought this number is handled.
+    pub(crate) fn record_reconnects(&mut self, reconnects: Reconnects) {
+        let known = &mut self.last_confirmation.reconnects;
+        *known = reconnects.max(*known);
+    }
+
     /// Handles a reply, and returns the request if its outcome is now known. Returns `None` if the
     /// request stays pending, or if no request with this id is pending, as for a duplicate reply.
     pub(crate) fn on_reply(
@@ -227,7 +241,8 @@ impl StoreLink {
             StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
             _ => {}
         }
-        let finished = self.pending.remove(&id)?.finish(reply, now);
+        let reconnects = self.last_confirmation.reconnects;
+        let finished = self.pending.remove(&id)?.finish(reply, now, reconnects);
         self.last_success_sent_at = self.last_success_sent_at.max(finished.success_sent_at);
         if let Some(confirmation) = finished.confirmation {
             self.last_confirmation.advance(confirmation);

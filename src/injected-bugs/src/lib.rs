@@ -122,6 +122,7 @@ bugs! {
     ReplacedDriverKeepsSending "a driver that is cut off from the store keeps sending to its nodes",
     EarlyGapIsShort "a driver assumes that a lost write can't be stored a second time",
     DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
+    ReconnectIgnored "a driver stays in its term after its connection to the store was broken",
 }
 
 /// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on
@@ -140,44 +141,58 @@ bugs! {
 #[macro_export]
 macro_rules! inject {
     (AnyBug, $statement:expr) => {
-        if $crate::enabled_bug().is_some() {
+        if $crate::enabled_bugs() != 0 {
             $statement;
         }
     };
     ($bug:ident, let $variable:ident = $value:expr) => {
-        let $variable = match $crate::enabled_bug() {
-            Some($crate::Bug::$bug) => $value,
-            _ => $variable,
+        let $variable = if $crate::Bug::$bug.is_enabled() {
+            $value
+        } else {
+            $variable
         };
     };
     ($bug:ident, $statement:expr) => {
-        if let Some($crate::Bug::$bug) = $crate::enabled_bug() {
+        if $crate::Bug::$bug.is_enabled() {
             $statement;
         }
     };
 }
 
-#[cfg(all(feature = "enable", debug_assertions))]
-thread_local! {
-    static ENABLED_BUG: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+impl Bug {
+    const fn bit(self) -> u128 {
+        1 << self as u32
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_enabled(self) -> bool {
+        enabled_bugs() & self.bit() != 0
+    }
 }
 
-/// Enables a bug on this thread and disables the previous one.
 #[cfg(all(feature = "enable", debug_assertions))]
-pub fn enable_bug(bug: Option<Bug>) {
-    ENABLED_BUG.set(bug);
+thread_local! {
+    /// One bit for each enabled bug.
+    static ENABLED_BUGS: std::cell::Cell<u128> = const { std::cell::Cell::new(0) };
+}
+
+/// Enables these bugs on this thread, and disables all others.
+#[cfg(all(feature = "enable", debug_assertions))]
+pub fn enable_bugs(bugs: impl IntoIterator<Item = Bug>) {
+    ENABLED_BUGS.set(bugs.into_iter().fold(0, |bits, bug| bits | bug.bit()));
 }
 
 #[cfg(all(feature = "enable", debug_assertions))]
 #[doc(hidden)]
 #[inline]
-pub fn enabled_bug() -> Option<Bug> {
-    ENABLED_BUG.get()
+pub fn enabled_bugs() -> u128 {
+    ENABLED_BUGS.get()
 }
 
 #[cfg(not(all(feature = "enable", debug_assertions)))]
 #[doc(hidden)]
 #[inline]
-pub const fn enabled_bug() -> Option<Bug> {
-    None
+pub const fn enabled_bugs() -> u128 {
+    0
 }

@@ -120,6 +120,10 @@ impl Metastorage for FaultyStore {
         self.store.is_shared()
     }
 
+    fn reconnects(&self) -> u64 {
+        self.store.reconnects()
+    }
+
     fn set_lease_interval(&self, lease_interval: Duration) {
         self.store.set_lease_interval(lease_interval);
     }

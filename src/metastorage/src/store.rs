@@ -213,6 +213,13 @@ pub trait Metastorage: Send + Sync {
         false
     }
 
+    /// A number that grows before a call returns a reply that has come over a new connection. The
+    /// server may have been restored from a backup in that case. It stays 0 for a store that runs
+    /// in this process.
+    fn reconnects(&self) -> u64 {
+        0
+    }
+
     /// Tells the store the lease interval of the cluster. With short leases, the etcd client waits
     /// less long for a member before it tries another one. The other stores ignore the call.
     fn set_lease_interval(&self, _lease_interval: Duration) {}

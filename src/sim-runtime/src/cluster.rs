@@ -18,6 +18,7 @@ use leasehold_daemon::status::{
 };
 use leasehold_daemon::view::View;
 use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::messages::Reconnects;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
@@ -382,6 +383,7 @@ impl StateMachine for SimulatedCluster {
         duration: Duration,
         call: CallId,
         mut reply: StoreReply,
+        _: Reconnects,
     ) -> LocalTime {
         // A driver that becomes active continues the open outages that it reads from the store.
         // Hide those that have no cause yet, so that the driver detects them itself. Otherwise they

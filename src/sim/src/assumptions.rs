@@ -14,7 +14,6 @@ use std::time::Duration;
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM, SignedDuration};
 use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
 use leasehold_scenario::{Action, Operation};
@@ -37,9 +36,6 @@ pub struct Assumptions {
     /// The faults and other operations that were executed so far. An operation that repeats is
     /// listed only once.
     operations: Vec<Operation>,
-    /// Set by the first restore from a backup during which the store was offline for a shorter
-    /// time than safety requires. It is the message that tells the user so.
-    short_restore: Option<String>,
     /// Whether a fault has frozen a machine, and the scenario also changes the wall clock of that
     /// machine. A process notices a freeze only by the jump of its wall clock, so it might then
     /// miss the freeze.
@@ -55,14 +51,13 @@ pub struct Assumptions {
     is_latency_unsteady: bool,
 }
 
-/// The assumptions that a simulation can break. The first six are assumptions 1 to 6 of the safety
-/// argument in docs/ARCHITECTURE.md. The last one is only needed for availability.
+/// The assumptions that a simulation can break. All but the last are from the safety argument in
+/// docs/ARCHITECTURE.md. The last one is only needed for availability.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Assumption {
     ClocksAgree,
     DriftIsSmall,
     FreezesAreVisible,
-    RestoresAreLong,
     TimingsAreKept,
     ClusterTimeIsKept,
     LatencyIsSteady,
@@ -113,9 +108,6 @@ impl Assumptions {
             let text = "the wall clock of a frozen machine is changed";
             broken.insert(Assumption::FreezesAreVisible, text.to_owned());
         }
-        if let Some(text) = &self.short_restore {
-            broken.insert(Assumption::RestoresAreLong, text.clone());
-        }
         if self.has_lost_timings {
             let text = "a driver may run on a store that has lost longer timings";
             broken.insert(Assumption::TimingsAreKept, text.to_owned());
@@ -153,32 +145,6 @@ impl Assumptions {
             let names = scenario.all_process_names();
             let mut others = scenario.operations.iter();
             self.has_hidden_freeze |= others.any(|other| may_hide_freeze(operation, other, &names));
-        }
-        if operation.action == Action::RestoreStore && cluster.drivers().len() > 1 {
-            self.check_restore(cluster, operation.down());
-        }
-    }
-
-    /// Notes a broken assumption if a restore from a backup keeps the store offline for too short a
-    /// `downtime`.
-    ///
-    /// The restore can erase a takeover, and so give the epoch back to the driver that was
-    /// replaced. That driver is only certain to begin a new term, and to wait for the leases that
-    /// its successor has granted, if the store has acknowledged none of its writes for a long time.
-    fn check_restore(&mut self, cluster: &Cluster, downtime: Duration) {
-        // Shortly after a change of the timings, some drivers still use the old values. So compute
-        // the required downtime from the largest values that any driver uses.
-        let mut longest = Waits::of(cluster.scenario().timings);
-        for driver in cluster.drivers().iter().flat_map(|driver| &driver.running) {
-            longest = longest.max(Some(Waits::of(driver.placement().timings())));
-        }
-        let needed = longest.takeover + longest.lease_interval + longest.max_skew;
-        if downtime < needed && self.short_restore.is_none() {
-            self.short_restore = Some(format!(
-                "a restored store is offline for {}, less than takeover + lease-interval + max-skew = {}",
-                duration_text(downtime),
-                duration_text(needed)
-            ));
         }
     }
 

@@ -9,7 +9,7 @@
 //!
 //! A candidate must keep each [assumption](crate::assumptions) of the safety argument that the
 //! original scenario has kept. Otherwise a real bug could be reported as the result of a forbidden
-//! fault, such as a restore whose downtime was shortened too far.
+//! setting, such as a latency that varies too much for the takeover time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -139,9 +139,9 @@ impl Search<'_> {
             return false;
         };
         self.events += outcome.events;
-        // Simplifying has created a fault under which leasehold promises no safety, such as a
-        // restore with too short a downtime. A violation would then not show the original bug. See
-        // the test `shrinking_keeps_the_assumptions_of_the_schedule`.
+        // Simplifying has created a scenario in which leasehold promises no safety. A violation
+        // would then not show the original bug. See the test
+        // `shrinking_keeps_the_assumptions_of_the_schedule`.
         if !assumptions.breaks_no_more_than(&self.assumptions) {
             return false;
         }

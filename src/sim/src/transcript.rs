@@ -316,7 +316,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
             let text = format!("received {} changed assignments", changes.len());
             Entry::at(driver, text).with_groups(&groups)
         }
-        Input::Reply(_, reply) => {
+        Input::Reply(_, reply, _) => {
             let text = format!("received reply: {}", describe_reply(reply));
             match reply {
                 StoreReply::Unknown(_)

@@ -16,9 +16,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
 
-use leasehold_injected_bugs::{Bug, enable_bug};
+use leasehold_injected_bugs::{Bug, enable_bugs};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::campaign::{DEFAULT_SEEDS, RunResult, run};
@@ -157,6 +156,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
         Bug::DenialTrusted => include_str!("data/safety/deleted-denial.toml"),
         Bug::EarlyGapIsShort => include_str!("data/safety/replayed-takeover.toml"),
+        Bug::ReconnectIgnored => include_str!("data/safety/pause-is-no-heartbeat.toml"),
         Bug::UnstoredTimeKept => include_str!("data/safety/former-driver-keeps-later-time.toml"),
         _ => DEFAULT_SWARM,
     }
@@ -195,6 +195,20 @@ fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         _ => 0,
     };
     (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
+}
+
+/// Enables or disables `bug`, in the surroundings in which it can do harm.
+///
+/// The rules for short gaps only matter if a proxy hides from the driver that the store was
+/// restarted. `ReconnectIgnored` stands for that proxy, so it stays enabled while such a bug is
+/// disabled.
+fn set_bug(bug: Bug, is_enabled: bool) {
+    let needs_proxy = matches!(
+        bug,
+        Bug::ShortGapIgnored | Bug::EarlyGapIsShort | Bug::DenialTrusted
+    );
+    let proxy = needs_proxy.then_some(Bug::ReconnectIgnored);
+    enable_bugs(proxy.into_iter().chain(is_enabled.then_some(bug)));
 }
 
 fn parse(text: &str) -> Scenario {
@@ -257,9 +271,9 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     });
     let stop = AtomicBool::new(false);
     let violation = |scenario: &Scenario, bug| {
-        enable_bug(bug);
+        enable_bugs(bug);
         let result = run(scenario, MemoryStore::new_crashable, &stop, &mut ());
-        enable_bug(None);
+        enable_bugs(None);
         result.expect("a store").violation
     };
     let scenarios = scenarios
@@ -276,7 +290,7 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
 /// seed has no violation without the bug.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let swarm = parse(scenario_of(bug));
-    enable_bug(Some(bug));
+    set_bug(bug, true);
     let stop = AtomicBool::new(false);
     let shrunk = seeds_for(bug).find_map(|seed| {
         let (scenario, result) = run_seed(&swarm, seed);
@@ -287,7 +301,7 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
         })?;
         Some((seed, short))
     });
-    enable_bug(None);
+    set_bug(bug, false);
     if let Some((seed, _)) = &shrunk {
         assert_eq!(run_seed(&swarm, *seed).1.violation, None, "without {bug:?}");
     }
@@ -358,9 +372,9 @@ fn a_bug_in_each_safety_rule_is_found() {
         Bug::StaleLeaseServed,
     ] {
         let swarm = parse(scenario_of(bug));
-        enable_bug(Some(bug));
+        enable_bugs(Some(bug));
         let seed = (0..DEFAULT_SEEDS).find(|seed| run_seed(&swarm, *seed).1.violation.is_some());
-        enable_bug(None);
+        enable_bugs(None);
         let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
         assert_eq!(run_seed(&swarm, seed).1.violation, None, "without {bug:?}");
     }
@@ -379,9 +393,9 @@ fn a_bug_in_each_stored_or_reported_number_is_found_by_its_rule() {
         (Bug::LeavingNodeNotCounted, Invariant::ServedCounted),
         (Bug::ReplacedTooEarly, Invariant::ReplicasKept),
     ] {
-        enable_bug(Some(bug));
+        enable_bugs(Some(bug));
         let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
-        enable_bug(None);
+        enable_bugs(None);
         assert_eq!(
             found.map(|violation| violation.invariant),
             Some(invariant),
@@ -395,9 +409,9 @@ fn scenario_of_a_reused_revision_needs_the_condition_on_the_size_record() {
     let scenario = parse(include_str!(
         "data/checker/revision-of-another-writer-reused.toml"
     ));
-    enable_bug(Some(Bug::SizeRecordNotCompared));
+    enable_bugs(Some(Bug::SizeRecordNotCompared));
     let seed = (0..20).find(|seed| run_seed(&scenario, *seed).1.violation.is_some());
-    enable_bug(None);
+    enable_bugs(None);
     assert_eq!(
         run_seed(&scenario, seed.expect("a violation")).1.violation,
         None
@@ -414,9 +428,9 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
         Bug::ProlongDenied,
         Bug::NoEpochCondition,
     ] {
-        enable_bug(Some(bug));
+        enable_bugs(Some(bug));
         let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
-        enable_bug(None);
+        enable_bugs(None);
         assert!(
             found.is_some_and(|violation| violation.invariant != Invariant::ServedInTime),
             "{bug:?}"
@@ -552,11 +566,36 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             Bug::ShortGapIgnored,
             Invariant::LostLeasesAwaited,
         ),
+        (
+            "safety/deleted-heartbeat",
+            Bug::ReconnectIgnored,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/pause-is-no-heartbeat",
+            Bug::ReconnectIgnored,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/two-restores",
+            Bug::ReconnectIgnored,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/short-freeze-hides-restore",
+            Bug::ReconnectIgnored,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/restores-in-a-row",
+            Bug::ReconnectIgnored,
+            Invariant::OneServer,
+        ),
     ] {
         let file = format!("{}/tests/data/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let scenario = parse(&fs::read_to_string(file).expect("a file"));
-        let found = [Some(bug), None].map(|bug| {
-            enable_bug(bug);
+        let found = [true, false].map(|is_enabled| {
+            set_bug(bug, is_enabled);
             (scenario.seed..scenario.seed + 5)
                 .find_map(|seed| run_seed(&scenario, seed).1.violation)
                 .map(|violation| violation.invariant)
@@ -565,25 +604,31 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
     }
 }
 
-/// The store is offline for 16 s while a backup is restored. Shrinking halves that time, and must
-/// stop at 8 s, because leasehold promises safety only if a restore takes at least 7 s. With a
-/// shorter restore the injected bug would still cause a violation, but the report would wrongly
-/// blame the short restore for it.
+/// Shrinking tries the default network, whose delay varies. With a takeover time that leaves no
+/// room for that, the injected bug would still cause a violation, but the report would wrongly
+/// blame the latency for it.
 #[test]
 fn shrinking_keeps_the_assumptions_of_the_schedule() {
-    let scenario = parse(
-        "
-        duration = '1m'
-        cluster = { tables = 1, partitions = 6, drivers = 2 }
-        operation = [{ at = '30s', do = 'restore-store', age = '10s', down = '16s' }]
-        ",
-    );
-    let stop = AtomicBool::new(false);
-    enable_bug(Some(Bug::CasWithoutRevision));
-    let shrunk = shrink(&scenario, MemoryStore::new_crashable, 100, &stop);
-    enable_bug(None);
-    let restore = &shrunk.expect("a violation").scenario.operations[0];
-    assert_eq!(restore.down(), Duration::from_secs(8));
+    let has_default_network = |takeover| {
+        let scenario = parse(&format!(
+            "
+            duration = '1m'
+            cluster = {{ tables = 1, partitions = 6, drivers = 2 }}
+            network-delay = '200us'
+            tick = '100ms'
+            heartbeat = '100ms'
+            takeover = '{takeover}'
+            operation = [{{ at = '30s', do = 'restore-store', age = '10s', down = '16s' }}]
+            "
+        ));
+        let stop = AtomicBool::new(false);
+        enable_bugs(Some(Bug::CasWithoutRevision));
+        let shrunk = shrink(&scenario, MemoryStore::new_crashable, 100, &stop);
+        enable_bugs(None);
+        shrunk.expect("a violation").scenario.network == Scenario::default().network
+    };
+    assert!(has_default_network("1500ms"));
+    assert!(!has_default_network("201ms"));
 }
 
 /// Appends the text of all Rust files below `folder` to `code`, without comments and white space.

@@ -110,3 +110,20 @@ fn running_driver_continues_after_an_alarm_for_corruption() {
         status.served == status.groups && status.error.is_none()
     });
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn driver_waits_for_lost_leases_after_a_restart_of_etcd() {
+    let (mut etcd, store) = etcd_with_cluster(&[]);
+    let driver = Instance::start_stall_tolerant(&["--store", &store]);
+    let mut node = Node::start(&driver, "a", &[]);
+    driver.until_held();
+    // Without the holder's confirmation, the wait lasts long enough to be seen.
+    node.kill();
+    etcd.kill_member(0);
+    etcd.start_member(0);
+    driver.until("the driver waits", |status| {
+        let wait = status.lease_wait.as_ref();
+        wait.is_some_and(|wait| wait.contains("reconnected to the store"))
+    });
+}

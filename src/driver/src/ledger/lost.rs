@@ -12,6 +12,9 @@
 //! takeover, so the driver can't rule it out afterwards. The gap is **long** if the other driver
 //! could also have finished its own wait and published leases, and **short** otherwise.
 //!
+//! A restore also breaks all connections to the store. So if a reply arrives over a new connection,
+//! a takeover may have been erased, however short the gap was.
+//!
 //! A holder **confirms** by reporting that it has applied a batch of this driver which is later
 //! than any lost one. It ignores the lost batches from then on.
 //!
@@ -24,20 +27,21 @@
 //! 3. **The wait can end earlier only for a driver that has stayed active without a long gap.** By
 //!    rule 2, no other driver can have published a lease. So it suffices that the known holders
 //!    confirm.
-//! 4. **A short gap begins no term.** By rules 1 and 2, another driver can only have prolonged
-//!    leases that nodes were serving during the gap. Such a lease gets no successor until its
-//!    holder has confirmed, or until a whole wait has passed. A lease that had expired before the
-//!    gap is not delayed, so repeated gaps can't block a failover. This rule only matters if an
-//!    operator brings a restored store back online sooner than docs/ARCHITECTURE.md demands,
-//!    because otherwise each restore is a long gap.
+//! 4. **A driver that has reconnected to the store begins a term.**
+//! 5. **A short gap on an unbroken connection begins no term.** By rules 1 and 2, another driver
+//!    can only have prolonged leases that nodes were serving during the gap. Such a lease gets no
+//!    successor until its holder has confirmed, or until a whole wait has passed. A lease that had
+//!    expired before the gap is not delayed, so repeated gaps can't block a failover. This rule
+//!    only matters if a proxy keeps the driver's connection open while the store behind it is
+//!    restored.
 //!
-//! Rule 4 has two exceptions. If the pending write already replaces a lease that may have been
+//! Rule 5 has two exceptions. If the pending write already replaces a lease that may have been
 //! prolonged, the driver does begin a term. And a gap counts as long if it begins soon after the
 //! driver has become active, or if the machine may have been frozen.
 //!
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's
-//! `tests/lost_writes_model.rs` checks the rules exhaustively. docs/ARCHITECTURE.md has the safety
-//! argument and its assumptions.
+//! `tests/lost_writes_model.rs` checks the rules for gaps exhaustively. docs/ARCHITECTURE.md has
+//! the safety argument and its assumptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -92,6 +96,8 @@ pub enum WaitReason {
     /// The store has acknowledged none of the driver's writes for so long that another driver may
     /// have been active meanwhile.
     Gap,
+    /// The store has answered over a new connection, so it may have been restored from a backup.
+    Reconnected,
 }
 
 impl fmt::Display for WaitReason {
@@ -100,6 +106,7 @@ impl fmt::Display for WaitReason {
             Self::BecameActive => "the driver has just become active",
             Self::UnexpectedLeases => "the store may have lost writes",
             Self::Gap => "writes to the store were interrupted",
+            Self::Reconnected => "the driver has reconnected to the store",
         })
     }
 }
@@ -131,6 +138,10 @@ pub(crate) struct LostLeases {
     /// in the store. And a restore can give the epoch back to the previous driver, until a late
     /// copy of this driver's takeover is stored again.
     pub short_gaps_from: LocalTime,
+    /// The time at which the driver has had its present connection to the store for
+    /// [`Environment::wait_length`]. Until then, it can't rule out that another driver has had the
+    /// epoch recently.
+    connection_settled_at: LocalTime,
     /// The latest time at which a lease that the store has lost may still be valid. The wait does
     /// not end before this time, and only a lease that starts after it can be published.
     pub held_until: Option<HybridTimestamp>,
@@ -164,14 +175,23 @@ pub struct EpochConfirmation {
     /// write in the store later, this equals `sent_at`, because the write may have been stored
     /// long before.
     pub answered_at: LocalTime,
+    /// How often the driver had reconnected to the store when the acknowledgement arrived.
+    pub reconnects: Reconnects,
 }
 
+/// Counts the connections to the store over which a driver's process has got replies. Only the
+/// growth of this number matters. It must grow before the first reply of a restarted store reaches
+/// the driver, and may also grow without a restart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Reconnects(pub u64);
+
 impl EpochConfirmation {
-    /// Moves both times forward to those of another committed write. They never move back, because
+    /// Moves all values forward to those of another committed write. They never move back, because
     /// the replies of the store can arrive in any order.
     pub(crate) fn advance(&mut self, other: Self) {
         self.sent_at = self.sent_at.max(other.sent_at);
         self.answered_at = self.answered_at.max(other.answered_at);
+        self.reconnects = self.reconnects.max(other.reconnects);
     }
 }
 
@@ -289,6 +309,7 @@ impl LostLeases {
             confirmation,
             unmeasured: Duration::ZERO,
             short_gaps_from: LocalTime::ZERO,
+            connection_settled_at: LocalTime::ZERO,
             held_until,
             holders: BTreeSet::new(),
             replaced_expiration: None,
@@ -397,6 +418,32 @@ impl LostLeases {
             self.begin_term(WaitReason::Gap, env.wait_length, env);
         }
         true
+    }
+
+    /// Begins a term, because the store has acknowledged a write over a new connection. The store
+    /// may have been restored since the previous acknowledgement, which would have erased another
+    /// driver's takeover.
+    pub(crate) fn on_reconnected(&mut self, env: &mut Environment<'_>) {
+        // Another driver may have taken over right after the last acknowledged write, because a
+        // restore or a deletion can fake the silence for which a standby waits. But that driver has
+        // published no lease before the end of its own wait, which is the lease interval and twice
+        // the maximum skew. One skew is subtracted for a freeze that this driver has not noticed.
+        let since_sent = env.now - self.confirmation.sent_at;
+        let may_have_published =
+            since_sent >= minus_measuring_errors(env.timings.lease_interval + env.timings.max_skew);
+        // A driver that has had the epoch recently could have got it back from the restore, and
+        // would not have made the whole wait. See the test
+        // `second_reconnect_in_a_row_needs_the_whole_wait`.
+        let is_early =
+            self.confirmation.sent_at < self.short_gaps_from.max(self.connection_settled_at);
+        let may_have_unknown_holders = may_have_published || is_early || !self.unmeasured.is_zero();
+        let unknown_for = if may_have_unknown_holders {
+            env.wait_length
+        } else {
+            Duration::ZERO
+        };
+        self.begin_term(WaitReason::Reconnected, unknown_for, env);
+        self.connection_settled_at = env.now + env.wait_length;
     }
 
     /// Records a short acknowledgement gap, from the sending of the last acknowledged write until

@@ -66,18 +66,6 @@ pub(crate) struct OwnEpoch {
     /// time of the takeover. Nodes get this timestamp with their leases, and ignore a batch that
     /// is older than the one they have.
     pub batch_time: HybridTimestamp,
-    /// The newest batch in the store, according to the store's last reply to a write that has
-    /// succeeded or conflicted. The next write only succeeds if the store still has this batch.
-    /// `None` until such a reply has named a batch.
-    pub last_stored: Option<LastBatch>,
-}
-
-/// Identifies a stored batch. The revision alone is not enough, because a restored store uses the
-/// same revisions again.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LastBatch {
-    pub revision: Revision,
-    pub time: HybridTimestamp,
 }
 
 /// The leases that the active driver knows to be in the store, together with the facts that decide
@@ -87,6 +75,11 @@ pub(crate) struct Ledger {
     own: OwnEpoch,
     /// The revision at which the committed batch was stored, or 0 if the store has no batch.
     revision: Revision,
+    /// The timestamp of the committed batch, if it was stored in this epoch. The next write only
+    /// succeeds if the store still has this batch. Its revision alone would not prove that,
+    /// because a restored store uses the same revisions again. See the scenario
+    /// `revision-of-another-writer-reused`.
+    stored_time: Option<HybridTimestamp>,
     /// The committed batch, and how it is stored as a snapshot and deltas.
     delta_log: DeltaLog,
     /// The groups whose lease must not be prolonged, because it is not accepted yet or was denied.
@@ -115,6 +108,7 @@ impl Ledger {
         let mut ledger = Self {
             own,
             revision: 0,
+            stored_time: None,
             delta_log: DeltaLog::default(),
             unprolongable: GroupSet::default(),
             done_until: BTreeMap::new(),
@@ -161,6 +155,7 @@ impl Ledger {
     ) -> HybridTimestamp {
         debug_assert_eq!(stored.epoch, self.own.epoch);
         self.revision = stored.revision;
+        self.stored_time = stored.batch_time;
         self.delta_log = stored.delta_log.clone();
         // The store can have a later batch than the driver knows of, for example if the network has
         // duplicated a write, and the store has refused one copy but stored the other. The nodes
@@ -233,6 +228,11 @@ impl Ledger {
     ) -> bool {
         let between_requests = confirmation.sent_at - self.lost.confirmation.sent_at;
         let has_gap = self.lost.check_epoch(between_requests, env);
+        let has_reconnected = confirmation.reconnects > self.lost.confirmation.reconnects;
+        inject!(ReconnectIgnored, let has_reconnected = false);
+        if has_reconnected && env.has_other_drivers {
+            self.lost.on_reconnected(env);
+        }
         self.lost.confirmation.advance(confirmation);
         has_gap
     }
@@ -334,14 +334,10 @@ impl Ledger {
             time,
             env,
         );
-        let previous = self
-            .own
-            .last_stored
-            .filter(|stored| stored.revision == self.revision);
         NextBatch {
             epoch: self.own.epoch,
             previous_revision: self.revision,
-            previous_time: previous.map(|stored| stored.time),
+            previous_time: self.stored_time,
             delta_log: self.delta_log.clone(),
             batch,
             changed: changes.leases.keys().copied().collect(),
@@ -364,24 +360,13 @@ impl Ledger {
                 revision,
                 delta_log,
             } => {
-                self.own.last_stored = Some(LastBatch {
-                    revision: *revision,
-                    time: write.time,
-                });
+                self.stored_time = Some(write.time);
                 self.revision = *revision;
                 self.delta_log = (**delta_log).clone();
             }
-            StoreReply::Conflict(stored) => {
-                // The store has another batch or epoch than the write expected. If the driver
-                // continues from the stored batch, its next write must check that batch's timestamp
-                // as well as its revision, because a restore could give the same revision to yet
-                // another batch. See the scenario `revision-of-another-writer-reused`.
-                self.own.last_stored = stored.batch_time.map(|time| LastBatch {
-                    revision: stored.revision,
-                    time,
-                });
-                return false;
-            }
+            // The store has another batch or epoch than the write expected, so the caller loads the
+            // stored leases or steps down.
+            StoreReply::Conflict(_) => return false,
             _ => {
                 // The write was refused, so the driver gives it up. A copy that the network has
                 // duplicated may still be stored later. That is harmless: nodes get such a batch
@@ -488,7 +473,6 @@ mod tests {
         let own = OwnEpoch {
             epoch: stored.epoch,
             batch_time: at(1),
-            last_stored: None,
         };
         let timings = Timings::default();
         let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
@@ -530,6 +514,7 @@ mod tests {
             ledger.lost.confirmation = EpochConfirmation {
                 sent_at,
                 answered_at: sent_at,
+                ..EpochConfirmation::default()
             };
             env.now = sent_at + timings.takeover;
             ledger.check_epoch(env);
@@ -586,6 +571,7 @@ mod tests {
             ledger.lost.confirmation = EpochConfirmation {
                 sent_at: LocalTime::from_millis(sent_at),
                 answered_at: LocalTime::from_millis(4_400),
+                ..EpochConfirmation::default()
             };
             let time = ledger.tick(env);
             let mut draft = ledger.draft(time, time, &timings, Rules::default());
@@ -601,6 +587,7 @@ mod tests {
             let confirmation = EpochConfirmation {
                 sent_at: LocalTime::from_millis(5_600),
                 answered_at: env.now,
+                ..EpochConfirmation::default()
             };
             assert!(ledger.confirm_epoch(confirmation, env));
             assert_eq!(ledger.lost().wait.is_some(), begins_term);

@@ -198,7 +198,7 @@ impl Handovers {
     }
 
     /// Forgets the handovers whose successor `matches`, so that other successors are chosen. The
-    /// driver does that for a node that begins to drain.
+    /// driver does that for a node that begins to drain, and after a long pause of its own.
     pub(crate) fn remove_successors(&mut self, matches: impl Fn(&NodeName) -> bool) {
         self.by_group
             .retain(|_, handover| !matches(&handover.successor.name));

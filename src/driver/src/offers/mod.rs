@@ -21,6 +21,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
@@ -57,6 +58,8 @@ pub struct Offers {
     /// Whether a group has had to wait for its grant since the last tick, because too many offers
     /// were unanswered.
     pub is_offer_limit_reached: bool,
+    /// Answers that were sent before this time are ignored. See [`Self::ask_again`].
+    answers_from: ClusterTime,
 }
 
 /// The unanswered offers of one stored batch. They are repeated together.
@@ -78,6 +81,7 @@ impl Offers {
             batches: Vec::new(),
             in_flight: 0,
             is_offer_limit_reached: false,
+            answers_from: ClusterTime::ZERO,
         }
     }
 
@@ -101,6 +105,23 @@ impl Offers {
         self.batches = Vec::new();
         self.in_flight = 0;
         self.offer(&unanswered, time, step);
+    }
+
+    /// Forgets all answers, ignores those that are still queued, and repeats the offers of the
+    /// stored `batch`. This is for a driver that has been paused, and so can't know whether the
+    /// nodes that have answered are still running.
+    pub(crate) fn ask_again(
+        &mut self,
+        batch: &LeaseBatch,
+        time: HybridTimestamp,
+        step: &mut Step<'_>,
+    ) {
+        self.answers_from = time.time() - step.timings.max_skew;
+        self.negotiations.retain(|_, negotiation| {
+            negotiation.answer = None;
+            true
+        });
+        self.load(batch, time, step);
     }
 
     /// Call it when a batch is committed. It ends the negotiations whose lease the batch has
@@ -201,10 +222,11 @@ impl Offers {
     /// and no group is waiting for a grant. The driver then writes the next batch at once, instead
     /// of at the next tick.
     pub(crate) fn on_answer(&mut self, answer: &LeaseGrantedResponse, step: &mut Step<'_>) -> bool {
-        if !self
-            .negotiations
-            .get_mut(&answer.group)
-            .is_some_and(|negotiation| negotiation.apply_answer(answer))
+        if answer.sent.time() < self.answers_from
+            || !self
+                .negotiations
+                .get_mut(&answer.group)
+                .is_some_and(|negotiation| negotiation.apply_answer(answer))
         {
             return false;
         }

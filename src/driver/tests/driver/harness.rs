@@ -10,7 +10,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
+use leasehold_driver::messages::{
+    ClockReadings, DriverEvent, Input, Output, Reconnects, RequestId,
+};
 use leasehold_driver::placement::{PlacementConfig, PlacementDriver};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
@@ -116,6 +118,8 @@ pub(crate) struct Harness {
     pub events: Vec<DriverEvent>,
     /// If set, requests to the store are collected here and not executed.
     pub held_requests: Option<Vec<(RequestId, StoreRequest)>>,
+    /// A test raises this number to imitate a broken connection to the store.
+    pub reconnects: Reconnects,
 }
 
 impl Harness {
@@ -147,6 +151,7 @@ impl Harness {
             prepares: Vec::new(),
             events: Vec::new(),
             held_requests: None,
+            reconnects: Reconnects::default(),
         };
         harness.input(Input::Topology(Box::new(Topology::new((1..=3).map(node)))));
         harness
@@ -246,7 +251,12 @@ impl Harness {
     /// Executes a request, and gives the driver the reply.
     pub(crate) fn execute(&mut self, id: RequestId, request: StoreRequest) {
         let reply = self.store.execute(request);
-        self.input(Input::Reply(id, reply));
+        self.reply(id, reply);
+    }
+
+    /// Gives the driver a reply of the store, over the present connection.
+    pub(crate) fn reply(&mut self, id: RequestId, reply: StoreReply) {
+        self.input(Input::Reply(id, reply, self.reconnects));
     }
 
     /// Lets time pass, with a tick every 500 ms. Before each tick, each node with an entry in

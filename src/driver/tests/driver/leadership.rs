@@ -192,7 +192,7 @@ fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
         epoch: Some(standby.store.stored.epoch.revision),
         heartbeat: None,
     });
-    standby.input(Input::Reply(id, committed));
+    standby.reply(id, committed);
     assert!(matches!(standby.driver.role(), Role::Active));
 }
 
@@ -214,11 +214,11 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
     assert!(matches!(replies[1].1, StoreReply::Conflict(_)));
     let (id, committed) = replies[0].clone();
     for (id, reply) in replies.into_iter().rev() {
-        harness.input(Input::Reply(id, reply));
+        harness.reply(id, reply);
     }
     harness.advance(TAKEOVER);
     assert!(harness.driver.role().is_active());
-    harness.input(Input::Reply(id, committed));
+    harness.reply(id, committed);
     assert!(
         harness.driver.role().is_active(),
         "a duplicate reply has no effect"

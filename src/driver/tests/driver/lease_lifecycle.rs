@@ -77,7 +77,7 @@ fn lease_accepted_after_a_driver_pause_is_published_at_the_next_tick() {
     let mut harness =
         Harness::with_config(1, single_driver_config(), StorageFormat::default()).started();
     harness.advance(TICK);
-    harness.time += ms(20_000);
+    harness.time += ms(4000);
     harness.accept_offers();
     assert!(!harness.lease(0).accepted);
     harness.advance(TICK);

@@ -22,7 +22,8 @@ use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::records::request::StoreRequest;
 
 use crate::harness::{
-    Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, single_driver_config,
+    Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, on_all_nodes,
+    single_driver_config,
 };
 
 /// The lease interval plus twice the maximum skew. When more than this time has passed, a lease
@@ -450,4 +451,56 @@ fn driver_of_the_model_ignite_3_does_not_wait_and_stores_no_waits() {
     harness.activate();
     assert_eq!(run_until_published(&mut harness, 0, &[]), ms(1_000));
     assert_eq!(harness.store.stored.waits, None);
+}
+
+/// Creates a group, lets the next reply of the store come over a new connection, and returns how
+/// long it takes to publish the group's lease.
+fn publish_after_reconnect(harness: &mut Harness, partition: i64, confirming: &[u64]) -> Duration {
+    harness.input(Input::Assignments(vec![(
+        group(partition),
+        Some(on_all_nodes()),
+    )]));
+    harness.reconnects.0 += 1;
+    run_until_published(harness, partition, confirming)
+}
+
+fn term(harness: &Harness) -> u64 {
+    harness.driver.stored_leases().unwrap().0
+}
+
+#[test]
+fn reconnect_begins_a_term_whose_wait_ends_when_all_holders_have_confirmed() {
+    let mut harness = Harness::with_leases(3);
+    let old_term = term(&harness);
+    assert!(publish_after_reconnect(&mut harness, 3, ALL_NODES) <= 4 * TICK);
+    assert!(term(&harness) > old_term);
+
+    let mut harness = Harness::with_leases(3);
+    assert!(publish_after_reconnect(&mut harness, 3, &[1, 2]) > EXPIRY);
+}
+
+#[test]
+fn second_reconnect_in_a_row_needs_the_whole_wait() {
+    let mut harness = Harness::with_leases(3);
+    assert!(publish_after_reconnect(&mut harness, 3, ALL_NODES) < EXPIRY);
+    assert!(publish_after_reconnect(&mut harness, 4, ALL_NODES) > EXPIRY);
+    assert!(publish_after_reconnect(&mut harness, 5, ALL_NODES) < EXPIRY);
+}
+
+#[test]
+fn reconnect_after_a_gap_in_which_a_standby_could_publish_needs_the_whole_wait() {
+    for (silence, needs_whole_wait) in [(4_500, false), (5_000, true)] {
+        let mut harness = Harness::with_leases(3);
+        harness.time += ms(silence);
+        let took = publish_after_reconnect(&mut harness, 3, ALL_NODES);
+        assert_eq!(took > EXPIRY, needs_whole_wait, "{silence} ms: {took:?}");
+    }
+}
+
+#[test]
+fn single_driver_stays_in_its_term_after_a_reconnect() {
+    let mut harness = Harness::with_leases_and_config(3, single_driver_config());
+    let old_term = term(&harness);
+    assert!(publish_after_reconnect(&mut harness, 3, &[]) <= 2 * TICK);
+    assert_eq!(term(&harness), old_term);
 }

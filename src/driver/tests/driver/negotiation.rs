@@ -3,10 +3,11 @@
 //! succeed.
 
 use leasehold_driver::messages::Input;
-use leasehold_format::model::lease::GrantDecision;
+use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 
-use crate::harness::{Harness, TICK, ms, node};
+use crate::harness::{Harness, TICK, at, ms, node, single_driver_config};
 
 #[test]
 fn offer_is_repeated_at_each_tick_until_the_candidate_answers() {
@@ -96,4 +97,31 @@ fn unanswered_offer_is_replaced_at_its_expiration() {
     assert_eq!(harness.lease(0), before);
     harness.advance(TICK);
     assert!(harness.lease(0).start > before.start);
+}
+
+#[test]
+fn acceptance_from_before_a_long_pause_of_the_driver_does_not_count() {
+    let mut harness =
+        Harness::with_config(1, single_driver_config(), StorageFormat::default()).started();
+    harness.advance(TICK);
+    let (holder, offer) = harness.offers.remove(0);
+    let acceptance = Input::Answers(vec![LeaseGrantedResponse {
+        group: offer.group,
+        start: offer.start,
+        node: holder,
+        decision: GrantDecision::Accepted,
+        sent: at(harness.time),
+    }]);
+    // The answer waits in the driver's queue, and can be handled before or after the overdue tick.
+    harness.time += ms(5_500);
+    harness.input(acceptance.clone());
+    harness.advance(TICK);
+    harness.input(acceptance);
+    harness.advance(TICK);
+    assert!(!harness.lease(0).accepted);
+
+    assert_eq!(harness.offers.last().unwrap().1.start, offer.start);
+    harness.accept_offers();
+    harness.advance(TICK);
+    assert!(harness.lease(0).accepted);
 }

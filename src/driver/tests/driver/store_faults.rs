@@ -83,7 +83,7 @@ fn refuse_batches(harness: &mut Harness, ticks: u32) {
         harness.advance(TICK);
         for (id, request) in harness.held_requests.take().unwrap() {
             if matches!(request, StoreRequest::Write(_)) {
-                harness.input(Input::Reply(id, StoreReply::Unavailable("full".to_owned())));
+                harness.reply(id, StoreReply::Unavailable("full".to_owned()));
             } else {
                 harness.execute(id, request);
             }

@@ -66,7 +66,7 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
     harness.store.revision += 1;
     harness.store.stored.revision = harness.store.revision;
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
-    harness.input(Input::Reply(id, conflict));
+    harness.reply(id, conflict);
     assert!(
         harness.offers.is_empty(),
         "the negotiations of the failed write are dropped"
@@ -81,7 +81,7 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
 fn reply_after_the_timeout_counts() {
     let (mut harness, id, request) = with_held_write(1);
     harness.held_requests = Some(Vec::new());
-    harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
+    harness.reply(id, StoreReply::Unknown("timed out".into()));
     assert!(harness.offers.is_empty());
     harness.execute(id, request);
     assert_eq!(harness.offers.len(), 1);
@@ -91,7 +91,7 @@ fn reply_after_the_timeout_counts() {
 fn driver_recognizes_its_write_after_a_lost_acknowledgement() {
     let (mut harness, id, request) = with_held_write(1);
     harness.store.execute(request);
-    harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
+    harness.reply(id, StoreReply::Unknown("timed out".into()));
     assert_eq!(harness.offers.len(), 1, "the stored lease is offered");
     assert!(!harness.events.contains(&DriverEvent::WriteConflict));
     let (holder, offer) = harness.offers[0].clone();
@@ -116,7 +116,7 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
     harness.advance(ms(1500));
     take_copies(&mut harness);
     for copies in [1, 0, 0] {
-        harness.input(Input::Reply(id, StoreReply::Unknown("lost".into())));
+        harness.reply(id, StoreReply::Unknown("lost".into()));
         assert_eq!(take_copies(&mut harness), copies);
     }
     assert!(harness.offers.is_empty(), "no lease is stored");
@@ -138,7 +138,7 @@ fn stop_request_is_kept_if_its_write_is_refused() {
     }));
     harness.advance(TICK);
     let (id, _) = take_held_write(&mut harness);
-    harness.input(Input::Reply(id, StoreReply::Unavailable("full".to_owned())));
+    harness.reply(id, StoreReply::Unavailable("full".to_owned()));
     harness.held_requests = None;
     harness.advance(TICK);
     assert!(!harness.lease(0).prolongable);
@@ -158,7 +158,7 @@ fn stop_request_is_rejected_if_its_write_conflicts() {
     harness.advance(TICK);
     let (id, _) = take_held_write(&mut harness);
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
-    harness.input(Input::Reply(id, conflict));
+    harness.reply(id, conflict);
     harness.held_requests = None;
     harness.advance(TICK);
     harness.advance(TICK);
@@ -180,7 +180,7 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
                 }
                 other => harness.store.execute(other),
             };
-            harness.input(Input::Reply(id, reply));
+            harness.reply(id, reply);
         }
     }
     assert!((15..=40).contains(&attempts), "{attempts}");
@@ -203,7 +203,7 @@ fn with_unreadable_store(reads: usize) -> Harness {
     harness.input(Input::Start);
     for _ in 0..reads {
         let (id, _) = harness.held_requests.as_mut().unwrap().remove(0);
-        harness.input(Input::Reply(id, StoreReply::Unreadable("format 9".into())));
+        harness.reply(id, StoreReply::Unreadable("format 9".into()));
     }
     for (id, request) in harness.held_requests.take().unwrap() {
         harness.execute(id, request);
@@ -244,7 +244,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     harness.store.stored.revision = harness.store.revision;
     harness.store.stored.delta_log = leasehold_format::codec::delta::DeltaLog::default();
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
-    harness.input(Input::Reply(id, conflict));
+    harness.reply(id, conflict);
     assert_eq!(harness.driver.negotiation_count(), 0);
     harness.advance(TICK);
     assert!(

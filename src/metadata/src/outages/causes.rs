@@ -2,6 +2,8 @@
 //! it. The detector asks for a diagnosis whenever it finds unserved partitions. The diagnosis only
 //! explains an outage, and never decides when it began.
 
+use std::time::Duration;
+
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;
 
@@ -32,6 +34,9 @@ pub(super) enum Symptom<'a> {
     Lapsed(&'a Lapse),
     /// The holder of the groups reports that its process did not run for some time.
     Paused(&'a Incarnation),
+    /// The holder of the groups reports a pause of this length, but less cluster time has passed,
+    /// because the driver's machine was frozen.
+    PausedDuringFreeze(&'a Incarnation, Duration),
     /// The holder of the groups reports expired leases, although the stored ones are valid.
     MissedRenewal(&'a Incarnation),
     /// The holder of the groups has not confirmed a renewal for a long time.
@@ -83,6 +88,15 @@ impl Evidence {
                 add_step(StepKind::NodePaused, &text, None);
                 (OutageCause::NodePaused, Some(holder))
             }
+            Symptom::PausedDuringFreeze(holder, duration) => {
+                let text = format!(
+                    "{} stopped running for {}, and the driver was frozen",
+                    holder.name,
+                    duration_text(duration)
+                );
+                add_step(StepKind::NodePaused, &text, None);
+                (OutageCause::NodePaused, Some(holder))
+            }
             Symptom::MissedRenewal(holder) => {
                 let text = format!("leases expired on {}", holder.name);
                 add_step(StepKind::LeaseExpired, &text, interval);
@@ -111,7 +125,10 @@ impl Evidence {
             cause,
             holder: holder.cloned(),
             lapsed_at: from,
-            at_least: matches!(symptom, Symptom::Silent(_) | Symptom::Inherited { .. }),
+            at_least: matches!(
+                symptom,
+                Symptom::PausedDuringFreeze(..) | Symptom::Silent(_) | Symptom::Inherited { .. }
+            ),
             steps,
         }
     }

@@ -271,13 +271,23 @@ impl OutageDetector {
     }
 
     fn on_pause(&mut self, id: NodeId, pause: Pause, sent: ClusterTime, groups: Groups<'_>) {
-        let to = sent - pause.ended_ago;
-        let latest_start = to - self.evidence.timings.scaled(MIN_REPORTED);
+        let mut to = sent - pause.ended_ago;
+        let min_reported = self.evidence.timings.scaled(MIN_REPORTED);
         let node = self.evidence.node_mut(id);
         let recorded_until = node.paused_until.max(self.recorded_until);
-        let from = (to - pause.duration).max(recorded_until);
+        let mut from = (to - pause.duration).max(recorded_until);
+        let mut latest_start = to - min_reported;
         if from > latest_start {
             return;
+        }
+        // The node has measured its pause while the driver was frozen and cluster time stood still.
+        // Counting back from now would date the pause before a report of the running node. The log
+        // gets the part of the pause that fits between that report and now.
+        let is_cut_short = from + min_reported < node.reported_before_freeze;
+        if is_cut_short {
+            from = node.reported_before_freeze.min(sent);
+            to = sent.min(from + pause.duration);
+            latest_start = from;
         }
         node.paused_until = to;
         // Leases that the node has got only after the pause were not affected by it.
@@ -285,7 +295,12 @@ impl OutageDetector {
             row.start().time() < to && self.gaps.served_since(row.group()) <= Some(latest_start)
         };
         if let Some((holder, held)) = self.served_by(id, was_held, groups) {
-            self.lost(&held, from, Symptom::Paused(&holder), sent);
+            let symptom = if is_cut_short {
+                Symptom::PausedDuringFreeze(&holder, pause.duration)
+            } else {
+                Symptom::Paused(&holder)
+            };
+            self.lost(&held, from, symptom, sent);
             self.served(&held, to);
             self.publish(sent);
         }

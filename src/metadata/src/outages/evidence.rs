@@ -92,6 +92,9 @@ pub(super) struct NodeEvidence {
     /// The end of the last pause that was handled. A node repeats a pause in its reports for some
     /// seconds.
     pub paused_until: ClusterTime,
+    /// The time of the node's last report before the driver's machine was last frozen, or seemed
+    /// to be. A pause that the node reports later can't have begun before then.
+    pub reported_before_freeze: ClusterTime,
     /// The node's last Done report: it has stopped using all leases that expired by this time.
     /// That also proves that it was still running when they expired.
     pub done_until: Option<ClusterTime>,
@@ -342,6 +345,14 @@ impl Evidence {
             });
         } else if let Some(period) = period {
             period.to = Some(now);
+        }
+    }
+
+    /// Records that the driver's machine may have been frozen. Cluster time stands still during a
+    /// freeze, whereas the nodes go on measuring durations.
+    pub fn record_possible_freeze(&mut self) {
+        for node in self.nodes.values_mut() {
+            node.reported_before_freeze = node.reported_at.unwrap_or_default();
         }
     }
 

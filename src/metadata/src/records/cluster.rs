@@ -36,7 +36,18 @@ pub fn swap_record(
     expected: Option<Bytes>,
     new: &Catalog,
 ) -> Result<StoreReply, StoreError> {
+    swap_record_if(store, Vec::new(), expected, new)
+}
+
+/// Works like [`swap_record`], but stores the record only if the further `conditions` hold too.
+pub(super) fn swap_record_if(
+    store: &dyn Metastorage,
+    conditions: Vec<Condition>,
+    expected: Option<Bytes>,
+    new: &Catalog,
+) -> Result<StoreReply, StoreError> {
     let mut transaction = Transaction::put(RECORD_KEY, new.encoded().to_vec());
+    transaction.conditions = conditions;
     transaction.failure.push(Op::Get(RECORD_KEY.into()));
     transaction.conditions.push(match expected {
         Some(value) => Condition::Value(RECORD_KEY.into(), value),

@@ -127,6 +127,8 @@ pub struct RecordSwap {
     /// The change is then checked against the store's capacity. `None` for a change that the
     /// driver needs itself, which is never refused.
     pub before_command: Option<Arc<Catalog>>,
+    /// For a change that only the active driver may make, the epoch that must be unchanged.
+    pub epoch: Option<Epoch>,
 }
 
 impl RecordSwap {
@@ -360,8 +362,8 @@ pub struct StoreContents {
     pub record: Option<Bytes>,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
-    /// Time of the last batch, if it was written in this epoch. Only the reply to
-    /// [`StoreRequest::Write`] has it.
+    /// Time of the last batch, if it was written in this epoch. Only the replies to
+    /// [`StoreRequest::Read`] and [`StoreRequest::Write`] have it.
     pub batch_time: Option<HybridTimestamp>,
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,

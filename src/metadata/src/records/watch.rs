@@ -26,6 +26,10 @@ pub struct WatchedRevision {
     pub is_new_epoch: bool,
     /// Time of a new heartbeat, on the active driver's clock.
     pub heartbeat: Option<HybridTimestamp>,
+    /// The new revision of the heartbeat's key, if that key has changed. It is 0 after a deletion.
+    /// A takeover is conditional on this revision, so a standby needs it even if the heartbeat is
+    /// missing or damaged.
+    pub heartbeat_revision: Option<Revision>,
     /// Number of nodes that the active driver reaches. The driver stores it with a heartbeat only
     /// if some partition has no replica on these nodes, or as 0 if the store is too slow.
     pub reached_nodes: Option<u32>,
@@ -72,17 +76,15 @@ impl WatchDecoder {
         store: &dyn Metastorage,
         event: &WatchEvent,
     ) -> Result<WatchedRevision, ReadError> {
-        let changed = |key: &[u8]| {
-            let change = event.changes.iter().find(|change| *change.key == *key)?;
-            change.entry.as_ref()
-        };
+        let change_of = |key: &[u8]| event.changes.iter().find(|change| *change.key == *key);
+        let changed = |key: &[u8]| change_of(key)?.entry.as_ref();
         let epoch = changed(EPOCH_KEY);
         let snapshot = changed(BATCH_KEY);
         let heartbeat = match changed(HEARTBEAT_KEY) {
             Some(entry) => decode_time(entry).ok(),
             None => epoch.and_then(|entry| Some(decode_takeover(entry).ok()?.time)),
         };
-        if event.changes.iter().any(|change| *change.key == *WAITS_KEY) {
+        if change_of(WAITS_KEY).is_some() {
             self.waits = changed(WAITS_KEY).and_then(|entry| decode_waits(entry).ok());
         }
         let mut decoded = WatchedRevision {
@@ -90,6 +92,8 @@ impl WatchDecoder {
             waits: self.waits,
             is_new_epoch: epoch.is_some(),
             heartbeat,
+            heartbeat_revision: change_of(HEARTBEAT_KEY)
+                .map(|change| change.entry.as_ref().map_or(0, |entry| entry.mod_revision)),
             damage: event
                 .changes
                 .iter()
@@ -138,6 +142,7 @@ impl WatchDecoder {
         let mut decoded = WatchedRevision {
             revision: self.state.revision,
             waits: self.waits,
+            heartbeat_revision: Some(heartbeat.as_ref().map_or(0, |entry| entry.mod_revision)),
             heartbeat: heartbeat.and_then(|entry| decode_time(&entry).ok()),
             ..WatchedRevision::default()
         };

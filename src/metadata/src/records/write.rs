@@ -4,6 +4,8 @@
 //!
 //! A *record* without a qualifier is an encoded batch here: a snapshot or a delta.
 
+use std::time::Duration;
+
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{self, Format};
@@ -18,7 +20,7 @@ use leasehold_metastorage::store::{
 use crate::catalog::limits::FixedLimits;
 use crate::records::capacity::check_capacity;
 use crate::records::checksum::with_checksum;
-use crate::records::cluster::{RECORD_KEY, swap_record};
+use crate::records::cluster::{RECORD_KEY, swap_record_if};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
@@ -33,6 +35,10 @@ use crate::records::request::{
 };
 use crate::records::retention::find_expired;
 use crate::records::sizes::{self, SizeRecord};
+
+/// How long before its common expiration a read looks for the size record of a batch. This is much
+/// longer than a lease or an offer lasts, but keeps the read quick if a long history is retained.
+const MAX_BATCH_LEAD: Duration = Duration::from_secs(60 * 60);
 
 /// Executes a driver's request. For the write of a batch, the caller can pass the result of
 /// [`encode`] as `encoded`, if it wants to time the encoding or to complete the size record. May
@@ -59,6 +65,9 @@ pub fn execute_request(
                 if let StoreReply::Read(contents) = &mut reply {
                     contents.record = record.map(|entry| entry.value);
                     contents.time = read_later_batch_time(store, contents)?.or(contents.time);
+                    let expiration = contents.delta_log.batch().common_expiration();
+                    let earliest = HybridTimestamp::from_time(expiration.time() - MAX_BATCH_LEAD);
+                    contents.batch_time = read_batch_time(store, contents, Some(earliest))?;
                 }
                 Ok(reply)
             })
@@ -268,7 +277,10 @@ fn write_batch(
                     Some(size_record) if size_record.mod_revision == stored.revision => {
                         Some(write.time)
                     }
-                    _ => read_batch_time(store, write, stored.revision)?,
+                    _ if stored.revision > write.previous_revision => {
+                        read_batch_time(store, stored, write.previous_time)?
+                    }
+                    _ => read_batch_time(store, stored, None)?,
                 };
             }
             Ok(reply)
@@ -360,14 +372,16 @@ fn read_later_batch_time(
     Ok(size_record.and_then(|size_record| timestamp_in_key(SIZE_PREFIX, &size_record.key)))
 }
 
-/// The time of the batch that was stored at a revision in place of `write`. `None` if it is older
-/// than the epoch, or its size record is not the last one.
+/// The time of the last batch in `contents`, which is known not to be before `earliest`. `None` if
+/// that batch is older than the epoch, as it is right after a takeover, or if its size record is
+/// not the last one.
 fn read_batch_time(
     store: &dyn Metastorage,
-    write: &BatchWrite,
-    revision: Revision,
+    contents: &StoreContents,
+    earliest: Option<HybridTimestamp>,
 ) -> Result<Option<HybridTimestamp>, StoreError> {
-    if revision < write.epoch.revision {
+    let revision = contents.revision;
+    if revision <= contents.epoch.revision {
         return Ok(None);
     }
     let mut range = Range {
@@ -376,10 +390,7 @@ fn read_batch_time(
         ..Range::prefix(SIZE_PREFIX)
     };
     // The range is kept short if possible, because etcd sorts a whole range to read it backwards.
-    if let Some(time) = write
-        .previous_time
-        .filter(|_| revision > write.previous_revision)
-    {
+    if let Some(time) = earliest {
         range.start = size_key(time).to_vec();
     }
     let size_record = store
@@ -405,7 +416,8 @@ fn replace_record(store: &dyn Metastorage, swap: RecordSwap) -> Result<StoreRepl
         )));
     }
     quota::prepare_swap(store, swap.creates_tables())?;
-    swap_record(store, swap.expected, &swap.new)
+    let conditions = swap.epoch.map(epoch_conditions).unwrap_or_default();
+    swap_record_if(store, conditions, swap.expected, &swap.new)
 }
 
 fn merge_sizes(

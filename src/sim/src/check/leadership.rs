@@ -30,7 +30,8 @@ pub(crate) enum DriverRequest {
     /// other reason, such as a missing epoch key.
     Takeover(Option<Revision>),
     Heartbeat(HybridTimestamp),
-    Batch(HybridTimestamp),
+    /// The time of a batch, and the time of the takeover that has begun its epoch.
+    Batch(HybridTimestamp, Option<HybridTimestamp>),
 }
 
 impl DriverRequest {
@@ -42,7 +43,9 @@ impl DriverRequest {
                 ..
             } => Self::Takeover(heartbeat.filter(|_| *expected_epoch > 0)),
             StoreRequest::Heartbeat { time, .. } => Self::Heartbeat(*time),
-            StoreRequest::Write(write) => Self::Batch(write.time),
+            StoreRequest::Write(write) => {
+                Self::Batch(write.time, write.epoch.takeover.map(|id| id.time))
+            }
             _ => return None,
         })
     }
@@ -65,10 +68,11 @@ pub(crate) struct LeadershipCheck {
     /// The latest timestamp in a heartbeat of the current epoch. A heartbeat promises that all
     /// batches before its timestamp are stored.
     heartbeat: Option<HybridTimestamp>,
-    /// For each driver, the latest timestamp of a batch that it has stored since its last
-    /// takeover. If the driver's next stored batch has this timestamp or an earlier one, that
-    /// batch is a delayed copy of an old request, which a restored store has accepted again.
-    latest_batch_times: BTreeMap<usize, HybridTimestamp>,
+    /// For each driver and the time of each of its takeovers, the latest timestamp of a batch that
+    /// it has stored in that epoch. If another batch of the epoch has this timestamp or an earlier
+    /// one, that batch is a delayed copy of an old request, which a restored store has accepted
+    /// again.
+    latest_batch_times: BTreeMap<(usize, Option<HybridTimestamp>), HybridTimestamp>,
     /// The highest revision of any takeover, heartbeat or batch so far, including lost ones.
     highest_revision: Revision,
     /// The value of `highest_revision` when the store last lost writes. A revision up to this one
@@ -161,7 +165,6 @@ impl LeadershipCheck {
             (DriverRequest::Takeover(heartbeat), _) => {
                 self.takeovers.push((revision, driver));
                 self.heartbeat = None;
-                self.latest_batch_times.remove(&driver);
                 self.early_takeover =
                     self.heartbeat_at
                         .filter(|_| heartbeat.is_none())
@@ -191,7 +194,7 @@ impl LeadershipCheck {
                 );
             }
             (DriverRequest::Heartbeat(time), _) => self.heartbeat = self.heartbeat.max(Some(time)),
-            (DriverRequest::Batch(time), _) => {
+            (DriverRequest::Batch(time, takeover), _) => {
                 counts.count(Invariant::RightTime);
                 let scenario = cluster.first_scenario();
                 if time.time() > now + scenario.clock_bound() + longest_skew {
@@ -206,10 +209,11 @@ impl LeadershipCheck {
                 // A heartbeat promises that all batches before its timestamp are stored, so a new
                 // batch must not have an earlier timestamp. A delayed copy of an old request is
                 // exempt: a restored store can accept it again, but it only brings back a batch
-                // that was stored before. See the scenario `old-batch-after-heartbeat`.
-                let is_new = Some(&time) > self.latest_batch_times.get(&driver);
+                // that was stored before. See the scenarios `old-batch-after-heartbeat` and
+                // `late-batch-after-heartbeat`.
+                let is_new = Some(&time) > self.latest_batch_times.get(&(driver, takeover));
                 if is_new {
-                    self.latest_batch_times.insert(driver, time);
+                    self.latest_batch_times.insert((driver, takeover), time);
                 }
                 if let Some(heartbeat) = self
                     .heartbeat

@@ -46,12 +46,13 @@ pub(crate) struct LivenessCheck {
 
 /// Whether an operation of the scenario repeats, and each time briefly keeps a driver from using
 /// the store. A repeated crash of a driver or a repeated restore does not count, because such a
-/// fault is too large to demand progress.
-fn is_repeated_disturbance(operation: &Operation) -> bool {
+/// fault is too large to demand progress. With several drivers, neither does a crash of the store,
+/// because a driver can't tell it from a restore that has erased a takeover.
+fn is_repeated_disturbance(cluster: &Cluster, operation: &Operation) -> bool {
     let is_store = |end: &Option<String>| end.as_deref() == Some("store");
     let disturbs_store = match operation.action {
+        Action::CrashStore => cluster.drivers().len() == 1,
         Action::StallStore
-        | Action::CrashStore
         | Action::FillStore
         | Action::SlowStore
         | Action::DropAck
@@ -68,7 +69,9 @@ impl LivenessCheck {
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let now = cluster.now();
         match event {
-            ClusterEvent::OperationExecuted(operation) if is_repeated_disturbance(operation) => {
+            ClusterEvent::OperationExecuted(operation)
+                if is_repeated_disturbance(cluster, operation) =>
+            {
                 self.are_drivers_disturbed |= matches!(
                     operation.action,
                     Action::PauseDriver | Action::Clog | Action::Cut | Action::Partition

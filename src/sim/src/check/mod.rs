@@ -399,7 +399,7 @@ impl Observer for Checker {
             }
             Event::Driver {
                 index,
-                input: Input::Reply(id, reply),
+                input: Input::Reply(id, reply, _),
                 ..
             } => {
                 self.answered_driver = Some(*index);

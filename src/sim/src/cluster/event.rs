@@ -332,7 +332,7 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
                 hash.add_words(&[group.packed(), change.is_some().into()]);
             }
         }
-        Input::Reply(id, reply) => {
+        Input::Reply(id, reply, _) => {
             hash.add_words(&[5, *id]);
             digest_reply(reply, hash);
         }

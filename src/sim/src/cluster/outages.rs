@@ -136,11 +136,13 @@ impl MeasuredOutage {
             return false;
         };
         // After its machine was frozen, a driver only notices that its clock is wrong, and records
-        // that as the cause, with wrong times. Ignore this record, and keep the true cause: no
-        // driver was running. The scenario `single-driver-sets-clock-back` reaches this.
-        if self.record.outage.cause == OutageCause::NoDriver
-            && estimate.record.outage.cause == OutageCause::WrongClock
-        {
+        // that as the cause, with wrong times. It also knows no exact times for a node's pause
+        // during the freeze. Ignore these records, and keep the true cause: no driver was running.
+        // The scenario `single-driver-sets-clock-back` reaches this.
+        let estimated = &estimate.record.outage;
+        let is_from_freeze = estimated.cause == OutageCause::WrongClock
+            || (estimated.cause == OutageCause::NodePaused && estimated.at_least);
+        if self.record.outage.cause == OutageCause::NoDriver && is_from_freeze {
             return false;
         }
         let number = Some(estimate.record.outage.number);
@@ -151,7 +153,6 @@ impl MeasuredOutage {
         self.explanation_overlap = overlap;
         let before = self.record.clone();
         let record = &mut self.record;
-        let estimated = &estimate.record.outage;
         if estimated.cause != OutageCause::Unknown {
             record.outage.cause = estimated.cause;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::clock::ClockState;
-use leasehold_driver::messages::{Input, Output};
+use leasehold_driver::messages::{Input, Output, Reconnects};
 use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
@@ -166,7 +166,10 @@ impl Harness {
         for output in outputs {
             if let DriverOutput::Placement(Output::Store(id, request)) = output {
                 let reply = execute_request(&self.store, request, None);
-                self.step(index, DriverInput::Placement(Input::Reply(id, reply)));
+                self.step(
+                    index,
+                    DriverInput::Placement(Input::Reply(id, reply, Reconnects::default())),
+                );
             }
         }
     }

@@ -391,3 +391,29 @@ fn end_of_an_outage_is_stored_again_if_a_restore_loses_only_that() {
         assert_eq!(run.result.violation, None, "{age_ms}");
     }
 }
+
+/// Cluster time stands still while the only driver is frozen, but node1 measures its whole pause.
+#[test]
+fn pause_during_a_freeze_of_the_driver_is_not_dated_before_it_began() {
+    for (freeze, pause) in [("4s", "3900ms"), ("4s", "1s"), ("2s", "3s"), ("9s", "2s")] {
+        let run = run_scenario(&format!(
+            "duration = '50s'\ntables = 1\ndrivers = 1\noperation = [\
+             {{ at = '20s', do = 'freeze-driver', for = '{freeze}' }},\
+             {{ at = '20s', do = 'pause-node', node = 'node1', for = '{pause}' }}]"
+        ));
+        let measures = &run.result.measures;
+        let began = measures.outages[0].from;
+        let recorded = &measures.recorded_outages;
+        for outage in recorded {
+            assert!(
+                outage.from + Duration::from_millis(500) > began,
+                "{outage:?}"
+            );
+        }
+        let paused = recorded.iter().find(|outage| outage.cause == NodePaused);
+        assert!(
+            paused.is_some_and(|outage| outage.at_least),
+            "{freeze}, {pause}: {recorded:?}"
+        );
+    }
+}

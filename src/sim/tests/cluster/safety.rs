@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use leasehold_metastorage::memory::MemoryStore;
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::Scenario;
 use leasehold_sim::campaign::run;
 use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
@@ -17,19 +17,11 @@ use leasehold_sim::explanation::Explanation;
 /// The scenarios that end in a violation because they break an assumption of the safety argument.
 /// Each entry has the name of the file, and a part of the message with which `check` names that
 /// assumption.
-const EXCLUDED: [(&str, &str); 9] = [
-    ("deleted-heartbeat", SHORT_RESTORE),
-    ("pause-is-no-heartbeat", SHORT_RESTORE),
-    ("two-restores", SHORT_RESTORE),
-    ("short-freeze-hides-restore", SHORT_RESTORE),
-    ("restores-in-a-row", SHORT_RESTORE),
-    ("late-batch-after-heartbeat", SHORT_RESTORE),
+const EXCLUDED: [(&str, &str); 3] = [
     ("standby-misses-timings", "has lost longer timings"),
     ("unread-record", "has lost longer timings"),
     ("restore-during-freeze", "a driver's clock may be behind"),
 ];
-
-const SHORT_RESTORE: &str = "less than takeover + lease-interval + max-skew";
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/safety");
 
@@ -53,41 +45,20 @@ fn check(scenario: &Scenario) -> (Option<Violation>, Vec<String>) {
 
 /// Runs each scenario in [`FOLDER`] once for each offset, which is added to the scenario's seed,
 /// and asserts that there is no violation.
-///
-/// The scenarios in [`EXCLUDED`] are expected to fail as they are written. If the reason is that
-/// the store is offline too briefly during a restore, they are run with a long enough offline time.
-/// The other excluded scenarios are skipped.
+/// The scenarios in [`EXCLUDED`] are skipped.
 fn assert_safe(offsets: Range<u64>) {
     for file in std::fs::read_dir(FOLDER).unwrap() {
         let path = file.unwrap().path();
-        let mut scenario = read(&path);
-        match EXCLUDED
-            .iter()
-            .find(|(name, _)| path.file_stem().unwrap() == *name)
-        {
-            None => {}
-            Some((_, SHORT_RESTORE)) => lengthen_restores(&mut scenario),
-            Some(_) => continue,
+        let name = path.file_stem().unwrap();
+        if EXCLUDED.iter().any(|(excluded, _)| name == *excluded) {
+            continue;
         }
+        let scenario = read(&path);
         for seed in offsets.clone().map(|offset| scenario.seed + offset) {
             let (violation, _) = check(&scenario.for_seed(seed));
             assert_eq!(violation, None, "seed {seed} of {path:?}");
         }
     }
-}
-
-/// Makes the store stay offline during each restore for exactly as long as the safety argument
-/// requires: the takeover time plus the lease interval plus the maximum skew.
-fn lengthen_restores(scenario: &mut Scenario) {
-    let timings = scenario.timings;
-    let downtime = timings.takeover + timings.lease_interval + timings.max_skew;
-    for operation in &mut scenario.operations {
-        if operation.action == Action::RestoreStore {
-            operation.down = Some(downtime);
-        }
-    }
-    let (_, broken) = check(scenario);
-    assert!(!broken.concat().contains(SHORT_RESTORE), "{broken:?}");
 }
 
 #[test]
@@ -105,11 +76,7 @@ fn schedules_are_safe_with_200_seeds() {
 fn excluded_schedules_fail_and_name_the_broken_assumption() {
     for (name, expected) in EXCLUDED {
         let (violation, broken) = check(&read(format!("{FOLDER}/{name}.toml")));
-        let invariant = match name {
-            "late-batch-after-heartbeat" => Invariant::PrimaryKept,
-            _ => Invariant::OneServer,
-        };
-        assert_eq!(violation.unwrap().invariant, invariant, "{name}");
+        assert_eq!(violation.unwrap().invariant, Invariant::OneServer, "{name}");
         assert!(broken.concat().contains(expected), "{broken:?}");
     }
 }
@@ -129,7 +96,7 @@ fn broken_by(operations: &str) -> Vec<String> {
 #[test]
 fn loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption() {
     for later in ["freeze-driver at 20s", "scale-timings at 20s percent 200"] {
-        let broken = broken_by(&format!("restore-store at 10s age 1s down 7s, {later}"));
+        let broken = broken_by(&format!("restore-store at 10s age 1s down 1ms, {later}"));
         assert!(broken.is_empty(), "{later}: {broken:?}");
     }
 }
@@ -137,10 +104,6 @@ fn loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption() {
 #[test]
 fn each_excluded_combination_of_faults_is_named() {
     for (operations, expected) in [
-        (
-            "restore-store at 10s age 1s down 6999ms",
-            "offline for 6999ms, less than takeover + lease-interval + max-skew = 7s",
-        ),
         (
             "freeze-driver at 10s, delete-keys at 20s",
             "while a driver's clock may be behind",

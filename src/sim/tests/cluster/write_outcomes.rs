@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::messages::{DriverEvent, Input, Output, RequestId};
+use leasehold_driver::messages::{DriverEvent, Input, Output, Reconnects, RequestId};
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::ids::{Incarnation, NodeId};
@@ -150,7 +150,11 @@ impl Harness {
                 self.held.push((id, request));
             }
             Output::Store(id, request) => {
-                self.input(Input::Reply(id, self.attempt(request, Attempt::Executed)));
+                self.input(Input::Reply(
+                    id,
+                    self.attempt(request, Attempt::Executed),
+                    Reconnects::default(),
+                ));
             }
             Output::Offers(node, offers) => {
                 let answers = offers.iter().map(|offer| LeaseGrantedResponse {
@@ -219,7 +223,7 @@ fn check_case(kind: Kind, attempts: [Attempt; 2], are_replies_reversed: bool) {
     // write a third time at once, that request is not executed, and can't change the outcome of the
     // two attempts.
     for reply in replies {
-        harness.input(Input::Reply(id, reply));
+        harness.input(Input::Reply(id, reply, Reconnects::default()));
     }
     harness.held_kind = None;
     for _ in 0..16 {

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request};
-use tonic::transport::Endpoint;
+use tonic::transport;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 use tracing::warn;
@@ -77,20 +77,21 @@ impl Login {
         })
     }
 
-    /// A client with its own connection, which it opens when it is first used. It adds the newest
-    /// token to each request, so it keeps working after another login.
-    pub(crate) async fn client(self: &Arc<Self>, endpoint: &Endpoint) -> Result<Client, Error> {
+    /// A client that uses `channel`. It adds the newest token to each request, so it keeps working
+    /// after another login.
+    pub(crate) async fn client(
+        self: &Arc<Self>,
+        channel: transport::Channel,
+    ) -> Result<Client, Error> {
         let login = Arc::clone(self);
-        let channel = endpoint
-            .connect_lazy()
-            .map_request(move |mut request: Request<Body>| {
-                if let Some(token) = &*login.token.read().unwrap_or_else(PoisonError::into_inner)
-                    && !WITHOUT_TOKEN.contains(&request.uri().path())
-                {
-                    request.headers_mut().insert("token", token.clone());
-                }
-                request
-            });
+        let channel = channel.map_request(move |mut request: Request<Body>| {
+            if let Some(token) = &*login.token.read().unwrap_or_else(PoisonError::into_inner)
+                && !WITHOUT_TOKEN.contains(&request.uri().path())
+            {
+                request.headers_mut().insert("token", token.clone());
+            }
+            request
+        });
         let channel = Channel::Custom(BoxCloneSyncService::new(channel.map_err(BoxError::from)));
         Client::from_channel(
             channel,

@@ -165,8 +165,8 @@ impl EtcdClient {
                     .await
             };
             member.call(&client, read).await?;
-            let status = client.maintenance_client().status().await?;
-            Ok::<_, RequestError>((client, status))
+            let status = client.etcd.maintenance_client().status().await?;
+            Ok::<_, RequestError>((client.etcd, status))
         };
         let status = timeout(self.members.timeout(), status).await;
         let status = status.map_err(|_| "no answer".to_owned())?;

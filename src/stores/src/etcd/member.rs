@@ -13,6 +13,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::etcd::error::{RequestError, with_root_cause};
 use crate::etcd::login::Login;
+use crate::etcd::reconnects::{ConnectionCounter, ConnectionNumber};
 use crate::etcd_options::EtcdOptions;
 use crate::files::read_small_file;
 
@@ -32,6 +33,7 @@ pub(crate) struct Member {
     pub name: String,
     options: EtcdOptions,
     login: Arc<Login>,
+    counter: Arc<ConnectionCounter>,
     connection: Mutex<Connection>,
 }
 
@@ -39,7 +41,14 @@ struct Connection {
     files: PemFiles,
     endpoint: Endpoint,
     /// Created when first used.
-    client: Option<Client>,
+    client: Option<MemberClient>,
+}
+
+/// A client for one member, with the number of its connection.
+#[derive(Clone)]
+pub(crate) struct MemberClient {
+    pub etcd: Client,
+    pub connection: ConnectionNumber,
 }
 
 impl Member {
@@ -49,12 +58,14 @@ impl Member {
         options: &EtcdOptions,
         files: PemFiles,
         login: &Arc<Login>,
+        counter: &Arc<ConnectionCounter>,
     ) -> Result<Self, StoreError> {
         let connection = Connection::new(name, options, files);
         Ok(Self {
             name: name.to_owned(),
             options: options.clone(),
             login: Arc::clone(login),
+            counter: Arc::clone(counter),
             connection: Mutex::new(connection.map_err(StoreError::Unavailable)?),
         })
     }
@@ -70,7 +81,7 @@ impl Member {
     }
 
     /// The client that all requests share.
-    pub(crate) async fn client(&self) -> Result<Client, RequestError> {
+    pub(crate) async fn client(&self) -> Result<MemberClient, RequestError> {
         if let Some(client) = &self.lock().client {
             return Ok(client.clone());
         }
@@ -80,26 +91,28 @@ impl Member {
 
     /// Replaces the shared client. After `None` the next request opens a new connection. Pending
     /// requests keep the old one.
-    pub(crate) fn set_client(&self, client: Option<Client>) {
+    pub(crate) fn set_client(&self, client: Option<MemberClient>) {
         self.lock().client = client;
     }
 
     /// A client with its own connection.
-    pub(crate) async fn connect(&self) -> Result<Client, RequestError> {
+    pub(crate) async fn connect(&self) -> Result<MemberClient, RequestError> {
         self.reload_files();
-        Ok(self.login.client(&self.endpoint()).await?)
+        let (channel, connection) = self.counter.open_channel(&self.endpoint());
+        let etcd = self.login.client(channel).await?;
+        Ok(MemberClient { etcd, connection })
     }
 
     /// Sends a request with a client of this member, and logs in if necessary.
     pub(crate) async fn call<T, F>(
         &self,
-        client: &Client,
+        client: &MemberClient,
         send: impl Fn(Client) -> F,
     ) -> Result<T, RequestError>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let result = self.login.call(client, send).await;
+        let result = self.login.call(&client.etcd, send).await;
         // The error may be due to a certificate that has been replaced. A client reconnects by
         // itself, but always with the certificates that it began with.
         if result.is_err() {

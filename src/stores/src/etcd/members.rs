@@ -6,6 +6,7 @@
 //! to the next member too, and the first reply counts.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tracing::debug;
 use crate::etcd::error::RequestError;
 use crate::etcd::login::Login;
 use crate::etcd::member::{Member, read_files};
+use crate::etcd::reconnects::ConnectionCounter;
 use crate::etcd::transport::sleep;
 use crate::etcd_options::EtcdOptions;
 
@@ -32,6 +34,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 const AGE_PER_DELAY: u32 = 16;
 /// Minimum of [`Members::hedge_delay`].
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
+/// How long a reply over an additional connection is held back, in case the old one replies too.
+const OLD_CONNECTION_GRACE: Duration = Duration::from_millis(20);
 
 /// Whether a request may be sent again if its outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +54,7 @@ pub(crate) enum RetryPolicy {
 pub(crate) struct Members {
     /// Never empty.
     members: Vec<Member>,
+    pub connections: Arc<ConnectionCounter>,
     /// Index of the current member.
     current: AtomicUsize,
     timeout: Duration,
@@ -68,11 +73,12 @@ impl Members {
     pub(crate) fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
         let files = read_files(options)?;
         let login = Login::new(options);
+        let connections = Arc::default();
         let members = options
             .address
             .members
             .iter()
-            .map(|name| Member::new(name, options, files.clone(), &login));
+            .map(|name| Member::new(name, options, files.clone(), &login, &connections));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         if members.is_empty() {
             let reason = "the address of etcd has no members";
@@ -83,6 +89,7 @@ impl Members {
         }
         Ok(Self {
             members,
+            connections,
             current: AtomicUsize::new(0),
             timeout: options.timeout,
             lease_interval_ms: AtomicU64::new(SHORT_LEASE.millis()),
@@ -161,19 +168,28 @@ impl Members {
     {
         let send = &send;
         self.attempt(policy, |member, is_repeated| async move {
-            if !is_repeated {
-                return member.call(&member.client().await?, send).await;
-            }
-            // An earlier attempt has had no reply, so the shared connection is slow or dead. Try a
+            // If an earlier attempt has had no reply, the shared connection is slow or dead. Try a
             // new connection, but share it only once it has replied. Otherwise all further requests
             // to a slow etcd would wait for handshakes.
-            let client = member.connect().await?;
+            let client = if is_repeated {
+                member.connect().await?
+            } else {
+                member.client().await?
+            };
             let reply = member.call(&client, send).await;
-            if !matches!(
+            let has_replied = !matches!(
                 reply,
                 Err(RequestError::Unreachable(_) | RequestError::UnknownOutcome(_))
-            ) {
-                member.set_client(Some(client));
+            );
+            if is_repeated && has_replied {
+                // After a stall, etcd answers on both connections at once. The old one should win,
+                // because a new one makes the driver suspect a restore, and delay new leases. See
+                // the test `only_a_restart_counts_as_a_reconnect`.
+                sleep(OLD_CONNECTION_GRACE).await;
+                member.set_client(Some(client.clone()));
+            }
+            if reply.is_ok() {
+                self.connections.record_reply(&client.connection);
             }
             reply
         })

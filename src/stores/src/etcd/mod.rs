@@ -16,6 +16,7 @@ mod members;
 mod namespace;
 mod quota;
 mod read;
+mod reconnects;
 mod retention;
 mod transaction;
 mod transport;
@@ -84,6 +85,10 @@ impl Metastorage for EtcdStore {
             self.client.learn_request_limit().await;
             Ok(revision)
         })
+    }
+
+    fn reconnects(&self) -> u64 {
+        self.client.members.connections.newest_with_reply()
     }
 
     fn is_shared(&self) -> bool {

@@ -207,7 +207,7 @@ impl EventReceiver {
                     // Each watch gets its own connection. On the shared one, events that are not
                     // read yet would block the replies to other requests.
                     let connection = member.connect().await?;
-                    let watches = connection.watch_client();
+                    let watches = connection.etcd.watch_client();
                     let mut watches = watches.max_decoding_message_size(usize::MAX);
                     Ok(watches.watch(key, Some(options)).await?)
                 }

@@ -36,7 +36,9 @@ impl RecentDelays {
         if faults.store_delay + faults.link_delay > Duration::ZERO {
             self.longest.store = self.longest.store.max(faults.store_delay);
             self.longest.link = self.longest.link.max(faults.link_delay);
-            self.until = now + 2 * request;
+            // A shorter delay can replace a longer one while requests with the longer one are still
+            // on their way. See the scenario `short-delay-after-a-long-one`.
+            self.until = self.until.max(now + 2 * request);
         }
     }
 

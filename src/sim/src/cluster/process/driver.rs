@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::election::Role;
-use leasehold_driver::messages::{Input, Output, RequestId};
+use leasehold_driver::messages::{Input, Output, Reconnects, RequestId};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_exchange::packet::Version;
@@ -328,7 +328,8 @@ impl SimulatedDriver {
     ) {
         let timeout = ctx.scenario.network.timeout;
         let reply = StoreReply::Unknown(format!("no answer within {} ms", timeout.as_millis()));
-        ctx.schedule(ctx.now + timeout, self.event(Input::Reply(id, reply)));
+        let timed_out = Input::Reply(id, reply, Reconnects::default());
+        ctx.schedule(ctx.now + timeout, self.event(timed_out));
         if let (StoreRequest::TakeEpoch { .. }, Some(time)) = (&request, self.cluster_time(ctx.now))
         {
             self.latest_reading = self.latest_reading.max(time);
@@ -375,7 +376,7 @@ impl SimulatedDriver {
 /// crash points that follow a reply of the store. [`SimulatedDriver::step`] handles the points just
 /// before and after the driver sends a batch.
 fn is_triggered_by(point: CrashPoint, input: &DriverInput<'_>) -> bool {
-    let DriverInput::Placement(Input::Reply(_, reply)) = input else {
+    let DriverInput::Placement(Input::Reply(_, reply, _)) = input else {
         return false;
     };
     match point {

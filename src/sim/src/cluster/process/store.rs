@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use leasehold_driver::messages::Input;
+use leasehold_driver::messages::{Input, Reconnects};
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
@@ -369,7 +369,8 @@ impl StoreProcess {
         let event = Event::Driver {
             index: call.driver,
             incarnation: call.incarnation,
-            input: Input::Reply(call.id, reply),
+            // Each crash or restore breaks all connections to the store.
+            input: Input::Reply(call.id, reply, Reconnects(self.incarnation)),
         };
         network.send(ctx, Process::Store, Process::Driver(call.driver), event);
     }

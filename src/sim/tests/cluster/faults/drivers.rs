@@ -110,3 +110,15 @@ fn node_that_has_restarted_during_a_freeze_of_the_driver_is_not_dismissed() {
     };
     assert_eq!(run.count(is_refusal), 0);
 }
+
+#[test]
+fn standby_takes_over_in_time_after_the_heartbeat_was_deleted() {
+    for fault in ["delete-keys", "damage-key"] {
+        let run = run_with_operations(&[
+            "at = '30100ms'\ndo = 'crash-driver'\ntarget = 'driver1'\ndown = '20s'",
+            &format!("at = '30200ms'\ndo = '{fault}'\nprefix = 'lease/beat'"),
+        ]);
+        let active = run.active_after(2, 30.0).unwrap();
+        assert!(active < 32.5, "{fault}: {active}");
+    }
+}

@@ -195,7 +195,7 @@ fn disturbance_that_keeps_repeating_blocks_no_failover_drain_or_new_table() {
     for disturbance in [
         "every = '2s'\ndo = 'stall-store'\nfor = '1600ms'",
         "every = '2s'\ndo = 'clog'\nfrom = 'store'\nto = 'active'\nfor = '1600ms'",
-        "every = '5s'\ndo = 'crash-store'\ndown = '1700ms'",
+        "every = '12s'\ndo = 'crash-store'\ndown = '1700ms'",
         "every = '5s'\ndo = 'fill-store'\nfor = '1700ms'",
     ] {
         for (action, limit) in [("crash-node", 15.0), ("drain-node", 6.0)] {

@@ -2,6 +2,7 @@
 //! all, a write must never overwrite a batch that its driver has not seen, whether it is a snapshot
 //! or a delta.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::codec::Format;
@@ -10,7 +11,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, TakeoverId, WriteCause,
+    BatchWrite, Epoch, RecordKind, RecordSwap, StoreReply, StoreRequest, TakeoverId, WriteCause,
 };
 use leasehold_metadata::records::watch::WatchDecoder;
 use leasehold_metadata::records::{
@@ -18,6 +19,7 @@ use leasehold_metadata::records::{
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Op, Range};
+use leasehold_scenario::Scenario;
 
 use super::support::write;
 
@@ -425,4 +427,50 @@ fn remains_are_deleted_only_if_keys_are_missing() {
             deleted.is_some()
         );
     }
+}
+
+#[test]
+fn replaced_driver_can_not_store_its_view_of_the_members() {
+    let (store, epoch) = store_with_deltas();
+    let swap = |epoch| {
+        let request = RecordSwap {
+            expected: None,
+            new: Arc::new(Scenario::default().catalog()),
+            before_command: None,
+            epoch: Some(epoch_of(epoch)),
+        };
+        execute(&store, StoreRequest::SwapRecord(request))
+    };
+    let StoreReply::Committed(next_epoch) = take_epoch(&store, epoch) else {
+        panic!("the second driver must get the epoch");
+    };
+    assert!(matches!(swap(epoch), StoreReply::Record(None)));
+    assert!(matches!(swap(next_epoch), StoreReply::Committed(_)));
+}
+
+#[test]
+fn read_has_the_time_of_the_last_batch_of_the_epoch() {
+    let (store, epoch) = store_with_deltas();
+    let batch_time = || match execute(&store, StoreRequest::Read) {
+        StoreReply::Read(contents) => contents.batch_time,
+        reply => panic!("{reply:?}"),
+    };
+    let known = state(&store);
+    let batch = known.delta_log.batch().clone();
+    let request = write_request(
+        &store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    );
+    let StoreRequest::Write(write) = &request else {
+        unreachable!()
+    };
+    let time = write.time;
+    assert!(is_written(&execute(&store, request)));
+    assert_eq!(batch_time(), Some(time));
+    take_epoch(&store, epoch);
+    assert_eq!(batch_time(), None);
 }

@@ -53,3 +53,33 @@ fn store_works_after_the_revision_went_back() {
         assert_eq!(watch.next(Duration::ZERO), Ok(None));
     }
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn only_a_restart_counts_as_a_reconnect() {
+    let mut etcd = Etcd::start(&[]);
+    let store = etcd.open("reconnects");
+    put(&store, "key", b"").unwrap();
+    let before = store.reconnects();
+    let mut watch = store.watch(b"", 1).unwrap();
+    watch.next(TIMEOUT).unwrap();
+
+    // During a stall, the client opens further connections.
+    etcd.signal_member(0, "STOP");
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| store.revision());
+        std::thread::sleep(Duration::from_secs(2));
+        etcd.signal_member(0, "CONT");
+        read.join().unwrap().unwrap();
+    });
+    put(&store, "key", b"").unwrap();
+    assert_eq!(store.reconnects(), before);
+
+    for _ in 0..2 {
+        let before = store.reconnects();
+        etcd.kill_member(0);
+        etcd.start_member(0);
+        eventually("the store connects", || store.revision());
+        assert!(store.reconnects() > before);
+    }
+}
