@@ -107,7 +107,7 @@
 // Leases and their byte formats.
 pub use leasehold_format::codec::{
     DecodeError, DecodeErrorKind, DecodeLimits, Decoded, DeltaError, DeltaLog, EncodeError, Format,
-    LeaseBatchView, decode, decode_as, encode, naive_size,
+    LeaseBatchView, decode, decode_as, decode_lenient, encode, naive_size,
 };
 pub use leasehold_format::model::batch::{BatchError, LeaseBatch};
 pub use leasehold_format::model::diff::LeaseChange;

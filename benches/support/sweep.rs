@@ -30,9 +30,10 @@ pub struct Cost {
 
 /// Measures one batch in interleaved rounds that take about `budget`.
 pub fn measure_case(name: &'static str, batch: &LeaseBatch, budget: Duration) -> Case {
-    let encoded = FORMATS.map(|format| encode(format, batch).unwrap());
+    let formats = FORMATS.map(|format| format.variant_for(batch));
+    let encoded = formats.map(|format| encode(format, batch).unwrap());
     let mut tasks = Vec::new();
-    for (format, bytes) in FORMATS.into_iter().zip(&encoded) {
+    for (format, bytes) in formats.into_iter().zip(&encoded) {
         assert!(decode(bytes).unwrap().batch == *batch, "{name} in {format}");
         tasks.push(task(move || encode(format, batch).unwrap()));
         tasks.push(task(move || decode(bytes).unwrap()));

@@ -1,4 +1,10 @@
-//! The summary of `leasehold run` and the report of `leasehold check` give no false all-clear.
+//! The summary of `leasehold run` and the report of `leasehold check` give no false all-clear, and
+//! neither do exit codes or the readers of batches.
+
+#[cfg(unix)]
+mod closed_output;
+mod doubts;
+mod verdict;
 
 use std::fs;
 use std::path::Path;
@@ -160,14 +166,13 @@ fn first_line_and_page_of_a_check_have_its_reservation() {
             "but a part was NOT CHECKED",
         ),
         (
-            "--model ignite-3 --do restart-node+node2+at+20s+down+5s \
-             --do restart-node+node3+at+20s+down+5s",
-            "but the real store can STOP",
+            "--model ignite-3 --replicas 2 --do restart-node+node3+at+20s+down+5s",
+            "but a part was NOT CHECKED",
         ),
     ] {
         let folder = folder();
         let command = format!("check --tables 1 --for 2m {flags} --html page.html");
-        let report = stdout_of(folder.path(), 0, &command);
+        let report = stdout_of(folder.path(), 1, &command);
         let first_line = report.lines().next().unwrap();
         assert!(first_line.contains(reservation), "{report}");
         let page = fs::read_to_string(folder.path().join("page.html")).unwrap();

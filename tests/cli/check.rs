@@ -72,12 +72,12 @@ fn report_says_what_was_not_checked() {
         ("--do restart-driver+down+1h", "no-driver"),
         ("--do crash-node+on+denial", "no-trigger"),
     ] {
-        let report = stdout_of(folder.path(), 0, &format!("check s.toml {flags}"));
+        let report = stdout_of(folder.path(), 1, &format!("check s.toml {flags}"));
         assert!(
-            report.contains("of s.toml, but a part was NOT CHECKED"),
+            report.contains("of s.toml, but ") && report.contains("\nNOT CHECKED: "),
             "{report}"
         );
-        let report = json_of(folder.path(), 0, &format!("check s.toml {flags} --json"));
+        let report = json_of(folder.path(), 1, &format!("check s.toml {flags} --json"));
         assert_eq!(report["omissions"], serde_json::json!({ omission: 1 }));
     }
 }

@@ -93,20 +93,6 @@ fn errors_name_the_position_in_malformed_files() {
 }
 
 #[test]
-fn ambiguous_leases_are_read_with_a_warning() {
-    let vector = vectors()
-        .into_iter()
-        .find_map(|vector| vector.broken())
-        .unwrap();
-    let output = run(&["decode"], &vector);
-    assert_eq!(output.code, 0, "{output:?}");
-    let warning = output.stderr;
-    assert!(warning.contains("more than one way"), "{warning}");
-    let (code, error) = failure_of(run(&["decode", "--strict"], &vector));
-    assert!(code == 1 && error.contains("more than one way"), "{error}");
-}
-
-#[test]
 fn error_for_a_wrong_format_names_the_actual_one() {
     let batch = Workload::Steady.generate();
     for written in Format::ALL {
@@ -172,12 +158,14 @@ fn compact_v1_refuses_nine_ids_under_eight_names() {
         .find(|v| v.name == "restart_names_8_ids_9")
         .unwrap();
     let text = lines(&vector.leases);
-    let (code, error) = failure_of(run(&["encode", "--format", "compact-v1"], &text));
-    assert_eq!(code, 1);
-    assert!(
-        error.contains("8 ids") && error.contains("compact-v2"),
-        "{error}"
-    );
+    for format in ["compact-v1", "compact"] {
+        let (code, error) = failure_of(run(&["encode", "--format", format], &text));
+        assert_eq!(code, 1);
+        assert!(
+            error.contains("8 ids") && error.contains("compact-v2"),
+            "{error}"
+        );
+    }
     let written = run(&["encode", "--format", "compact-v2"], &text)
         .expect_code(0)
         .stdout;

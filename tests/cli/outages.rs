@@ -87,7 +87,7 @@ fn assert_same_outages(fault: &str, seconds: u64) -> usize {
         "run fault.toml --speed=max --listen=127.0.0.1:0 --json",
     );
     let listed = json_of(path, 0, "outages --json");
-    let checked = json_of(path, 0, "check fault.toml --json");
+    let checked = json_of(path, 0, "check fault.toml --json --allow-unchecked");
     let [of_run, of_check] = [&listed, &checked]
         .map(|report| serde_json::from_value::<Vec<Outage>>(report["outages"].clone()).unwrap());
     let context = format!("{fault}\nrun: {of_run:#?}\ncheck: {of_check:#?}");

@@ -184,9 +184,8 @@ fn report_says_what_the_formats_cannot_store() {
         .into_iter()
         .find_map(|vector| vector.broken())
         .unwrap();
-    let report = measure(&Subject::parse("old", &bytes).unwrap(), Vec::new()).unwrap();
-    assert!(
-        report.warnings()[0].contains("more than one way"),
-        "{report}"
-    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, bytes).unwrap();
+    let error = Subject::read(&file).unwrap_err().to_string();
+    assert!(error.contains("more than one way"), "{error}");
 }

@@ -28,7 +28,7 @@ fn unserved(scenario: &str, flags: &str) -> Value {
     json_of(
         folder.path(),
         0,
-        &format!("check my.toml {flags} --balance off --json"),
+        &format!("check my.toml {flags} --balance off --json --allow-unchecked"),
     )["measures"]["unserved_us"]
         .take()
 }
@@ -150,13 +150,10 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
 
 #[test]
 fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
-    let text = |command: &str| stdout_of(".", 0, command);
     let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
-    assert!(!text(check).contains("NOT SIMULATED"));
-    assert!(
-        text(&format!("{check} --do crash-node+node2"))
-            .contains("ignite-3 stops if 2 of 3 nodes are down")
-    );
+    let stop = "The store lost the majority of its voters";
+    assert!(!stdout_of(".", 0, check).contains(stop));
+    assert!(stdout_of(".", 1, &format!("{check} --do crash-node+node2")).contains(stop));
 }
 
 #[test]

@@ -12,6 +12,9 @@ use crate::support::command::{command, json_of, stdout_of};
 use crate::support::folders::folder;
 use crate::support::processes::start_run;
 
+/// A scenario without operations. An empty file would be refused.
+const NO_GROWTH: &str = "operation = []";
+
 const RUN: &str = "run cluster.toml --speed max --listen 127.0.0.1:0";
 
 const DAY_SECONDS: f64 = 86_400.0;
@@ -65,7 +68,7 @@ impl Cluster {
             other_format,
             table_seconds: pick(table_seconds),
         };
-        let growth = cluster.table_seconds.map_or(String::new(), |seconds| {
+        let growth = cluster.table_seconds.map_or(NO_GROWTH.to_owned(), |seconds| {
             format!(
                 "operation = [{{ at = '{seconds}s', every = '{seconds}s', do = 'create-tables' }}]"
             )
@@ -285,7 +288,7 @@ fn continued_run_announces_the_size_of_its_stored_leases() {
     let mut cluster = Cluster::draw(2, &[5], &[2]);
     cluster.size = "--partitions 1".to_owned();
     cluster.run("grown", "5m");
-    fs::write(cluster.folder.path().join("cluster.toml"), "").unwrap();
+    fs::write(cluster.folder.path().join("cluster.toml"), NO_GROWTH).unwrap();
     let end_growth = format!("{RUN} --data grown --for 2m --end-operations");
     stdout_of(cluster.folder.path(), 0, &end_growth);
 

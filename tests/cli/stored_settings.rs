@@ -324,7 +324,11 @@ fn swarm_draws_settings_that_fit_the_given_ones() {
         "--detection 0s --seeds 9..10 --for 190s",
         "--model ignite-3 --network-delay 1ms..600ms --seeds 47..48",
     ] {
-        stdout_of(folder().path(), 0, &format!("check {flags}"));
+        stdout_of(
+            folder().path(),
+            0,
+            &format!("check {flags} --allow-unchecked"),
+        );
     }
 }
 

@@ -442,7 +442,7 @@ fn batch_that_ignite_misreads_is_reported() {
     let run = "--store memory --speed max --for 1m --listen 127.0.0.1:0";
     for (command, expected) in [
         (
-            format!("check {file} --for 1m"),
+            format!("check {file} --for 1m --allow-unchecked"),
             "2 batches, the first after 32.5 s",
         ),
         (format!("run {file} {run}"), "2 batches"),
@@ -458,6 +458,7 @@ fn batch_that_ignite_misreads_is_reported() {
             assert!(!report.contains(WARNING), "{report}");
         }
     }
+    stdout_of(here, 1, &format!("check {file} --for 1m"));
 }
 
 #[test]
@@ -471,7 +472,8 @@ fn forecast_restarts_lead_to_a_misread_batch_and_fewer_do_not() {
             .map(|index| format!(" --do restart-node+node{}+at+30s+down+1s", 6 - index));
         let faults: String = faults.collect();
         let check = format!(
-            "check {cluster}{faults} --do create-tables+count+2+at+31500ms --for 1m --json"
+            "check {cluster}{faults} --do create-tables+count+2+at+31500ms --for 1m --json \
+             --allow-unchecked"
         );
         assert_eq!(
             json_of(here, 0, &check)["misread_batches"] != 0,

@@ -55,7 +55,7 @@ fn each_command_accepts_the_timings_that_it_proposes() {
     let stored = &format!("{RUN} --data stored");
     let init = "init --data new --tables 1";
     let driver = "driver --store memory --tables 1 --listen 127.0.0.1:0 --for 1ms";
-    let check = "check --tables 1 --do resign --seeds 1";
+    let check = "check --tables 1 --do resign --seeds 1 --allow-unchecked";
     let plan = "plan --tables 1 --sweep detection=1s..2s:2";
     for (command, flags, file) in [
         (&**new, "--lease-interval 2s", ""),

@@ -276,7 +276,7 @@ fn built_in_scenarios_meet_their_expectations() {
         }
         fs::write(folder.path().join("my.toml"), file).unwrap();
         let shortened = if ["day", "month"].contains(&name) {
-            " --for 2h"
+            " --for 2h --allow-unchecked"
         } else {
             ""
         };
@@ -285,6 +285,9 @@ fn built_in_scenarios_meet_their_expectations() {
             0,
             &format!("check my.toml --seeds 1..2{shortened} --json"),
         );
-        assert_eq!(report["expectations"][0]["is_met"], true, "{name}");
+        // A shortened run leaves out operations, so it can only show that no limit was exceeded.
+        let result = &report["expectations"][0];
+        let is_open = !shortened.is_empty() && result["is_inconclusive"] == true;
+        assert!(result["is_met"] == true || is_open, "{name}");
     }
 }

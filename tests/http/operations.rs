@@ -102,8 +102,11 @@ fn tables_are_created_and_dropped() {
     send(&live, "DELETE", "/v1/tables/5", &json!({}), 202);
     send(&live, "DELETE", "/v1/tables/5", &json!({}), 404);
     live.until("its leases are removed", |view| view.status().leases == 23);
-    assert_eq!(get(url, "/v1/tables?limit=3")["next"], "table/3");
-    let last_page = get(url, "/v1/tables?after=table/3");
+    let first_page = get(url, "/v1/tables?limit=3");
+    let last_page = get(
+        url,
+        &format!("/v1/tables?after={}", first_page["next"].as_str().unwrap()),
+    );
     let ids: Vec<_> = last_page["tables"]
         .as_array()
         .unwrap()
@@ -111,6 +114,44 @@ fn tables_are_created_and_dropped() {
         .map(|table| table["id"].as_i64().unwrap())
         .collect();
     assert_eq!((ids, &last_page["next"]), (vec![4, 6], &Value::Null));
+}
+
+#[test]
+fn all_pages_show_the_revision_of_the_first_or_fail() {
+    let live = Live::start(SMALL);
+    let url = &live.server.url;
+    let next_of = |path: &str| {
+        let first = get(url, &format!("{path}?limit=1"));
+        let next = format!("{path}?after={}", first["next"].as_str().unwrap());
+        (first["revision"].as_u64().unwrap(), next)
+    };
+    let listings = ["/v1/leases", "/v1/tables"].map(next_of);
+    let newest = listings[1].0;
+    live.until("the leases are renewed", |view| {
+        view.leases().unwrap().revision > newest
+    });
+    for (revision, next) in &listings {
+        assert_eq!(get(url, next)["revision"], *revision, "{next}");
+    }
+    let (revision, next) = &listings[0];
+    let leases_of = |path: &str| -> Vec<Value> {
+        let entries = get(url, path)["leases"].as_array().unwrap().clone();
+        entries.iter().map(|entry| entry["lease"].clone()).collect()
+    };
+    assert_eq!(
+        leases_of(next),
+        leases_of(&format!("/v1/leases?revision={revision}"))[1..]
+    );
+
+    let store = live.server.view.store();
+    store.compact(store.revision().unwrap()).unwrap();
+    for (_, next) in &listings {
+        let response = call(url, "GET", next, "");
+        assert!(
+            response.status == 404 && response.body.contains("from its first page"),
+            "{response:?}"
+        );
+    }
 }
 
 #[test]

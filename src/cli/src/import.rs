@@ -19,7 +19,7 @@ use leasehold_stores::sled::{SledOptions, SledStore};
 use crate::args::ignite::IgniteArgs;
 use crate::args::shell;
 use crate::backup::NewDataDirectory;
-use crate::input::{Input, Payload, read_limited};
+use crate::input::{Input, Payload, check_doubt, read_limited};
 use crate::live;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
@@ -64,6 +64,10 @@ pub(crate) struct Import {
     /// Skip damaged lines of a dump with a warning, instead of failing at the first one
     #[arg(long)]
     skip_damaged: bool,
+    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
+    /// be wrong, and commands that show them say so
+    #[arg(long)]
+    lenient: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -93,6 +97,7 @@ impl Import {
         let summary = {
             let store = SledStore::open(directory.store(), SledOptions::create_if_missing())?;
             let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
+            importer.set_lenient(self.lenient);
             if let Some(api) = &api {
                 importer.read_cluster(api)?;
             }
@@ -154,7 +159,7 @@ impl Import {
                 "{name} is not a dump, because it does not start with 0x: import single batches without --ignite"
             )))
         } else {
-            read_batch(name, whole, importer)
+            read_batch(name, whole, self.lenient, importer)
         }
     }
 }
@@ -175,6 +180,7 @@ fn is_stdin_redirected() -> bool {
 fn read_batch(
     name: String,
     input: impl Read,
+    is_lenient: bool,
     importer: &mut Importer<'_>,
 ) -> Result<(), CommandError> {
     let with_hint = |error: CommandError| {
@@ -185,7 +191,8 @@ fn read_batch(
     };
     let bytes = read_limited(input, MAX_BATCH_BYTES).context(&name);
     let payload = Payload::new(name.clone(), bytes.map_err(with_hint)?, None)?;
-    let decoded = payload.decode(false).map_err(with_hint)?;
+    let decoded = payload.decode_lenient().map_err(with_hint)?;
+    check_doubt(&name, decoded.doubt.as_ref(), is_lenient)?;
     Ok(importer.add_single_batch(name, payload.payload(), decoded)?)
 }
 

@@ -8,10 +8,9 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use leasehold_compare::subject::describe_ambiguity;
 use leasehold_format::bom::strip_bom;
-use leasehold_format::codec::breakdown::{self, SizeBreakdown};
-use leasehold_format::codec::{self, Decoded, Format, record};
+use leasehold_format::codec::breakdown::{SizeBreakdown, analyze_decoded};
+use leasehold_format::codec::{self, DecodeError, Decoded, Format, record};
 use leasehold_stores::backup::is_backup;
 
 use crate::args::shell::flag;
@@ -118,6 +117,24 @@ pub(crate) fn refuse_delta_or_backup(name: &str, bytes: &[u8]) -> Result<(), Com
     Ok(())
 }
 
+/// Fails if the bytes of the input `name` leave a doubt about its leases. With `is_lenient`, it
+/// only warns.
+pub(crate) fn check_doubt(
+    name: &str,
+    doubt: Option<&DecodeError>,
+    is_lenient: bool,
+) -> Result<(), CommandError> {
+    match doubt {
+        None => {}
+        Some(doubt) if is_lenient => warn(format_args!("{name}: {doubt}")),
+        Some(doubt) => {
+            let why = format!("{doubt}. To accept leases that can be wrong, add --lenient");
+            return Err(CommandError::with_context(name, why));
+        }
+    }
+    Ok(())
+}
+
 /// An encoded lease batch, with or without the header of a stored record.
 pub(crate) struct Payload {
     name: String,
@@ -171,34 +188,21 @@ impl Payload {
         self.bytes.get(self.header_size..).unwrap_or_default()
     }
 
-    /// Decodes the leases. If a lease can be decoded in more than one way, that is an error with
-    /// `strict`, and otherwise a warning.
-    pub(crate) fn decode(&self, strict: bool) -> Result<Decoded, CommandError> {
-        let decoded = match self.format {
-            Some(format) => codec::decode_as(format, self.payload()),
-            None => codec::decode(self.payload()),
-        };
-        let decoded = decoded.context(&self.name)?;
-        self.check_ambiguous(&decoded, strict)?;
+    /// Decodes the leases. If the bytes leave open which leases were written, that is a warning
+    /// with `is_lenient`, and otherwise an error.
+    pub(crate) fn decode(&self, is_lenient: bool) -> Result<Decoded, CommandError> {
+        let decoded = self.decode_lenient()?;
+        check_doubt(&self.name, decoded.doubt.as_ref(), is_lenient)?;
         Ok(decoded)
     }
 
-    /// Decodes the leases and counts the bytes of each part.
-    pub(crate) fn size_breakdown(&self) -> Result<SizeBreakdown, CommandError> {
-        let sizes = breakdown::analyze_sizes(self.format, self.payload()).context(&self.name)?;
-        self.check_ambiguous(&sizes.decoded, false)?;
-        Ok(sizes)
+    /// Decodes the leases, and leaves it to the caller to call [`check_doubt`].
+    pub(crate) fn decode_lenient(&self) -> Result<Decoded, CommandError> {
+        codec::decode_lenient(self.format, self.payload()).context(&self.name)
     }
 
-    fn check_ambiguous(&self, decoded: &Decoded, strict: bool) -> Result<(), CommandError> {
-        let Some(problem) = describe_ambiguity(decoded.ambiguous_leases, decoded.batch.len())
-        else {
-            return Ok(());
-        };
-        if strict {
-            return Err(CommandError::with_context(&self.name, problem));
-        }
-        warn(format_args!("{}: {problem}", self.name));
-        Ok(())
+    /// Decodes the leases like [`decode`](Self::decode), and counts the bytes of each part.
+    pub(crate) fn size_breakdown(&self, is_lenient: bool) -> Result<SizeBreakdown, CommandError> {
+        analyze_decoded(self.decode(is_lenient)?, self.payload()).context(&self.name)
     }
 }

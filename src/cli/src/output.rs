@@ -31,6 +31,10 @@ use crate::signals::EndSignal;
 /// Exit code for a wrong command line.
 pub(crate) const USAGE_EXIT_CODE: u8 = 2;
 
+/// Exit code if standard output was closed early. Shells report the same code for a program that
+/// `SIGPIPE` has ended.
+const OUTPUT_CLOSED_EXIT_CODE: u8 = 141;
+
 /// Why a command ends early.
 #[derive(Debug)]
 pub(crate) enum CommandError {
@@ -40,7 +44,8 @@ pub(crate) enum CommandError {
     Failed(String),
     /// A signal has ended the command before it was finished. A message about it was printed.
     Stopped(EndSignal),
-    /// The reader of standard output has closed it, as `| head` does. Exit code 0.
+    /// The reader of standard output has closed it, as `| head` does. Exit code 141, without a
+    /// message. Only a listing turns this into success.
     OutputClosed,
 }
 
@@ -70,7 +75,7 @@ impl CommandError {
     /// Prints the error to standard error. Returns the exit code.
     pub(crate) fn report(self) -> ExitCode {
         let (message, code) = match self {
-            Self::OutputClosed => return ExitCode::SUCCESS,
+            Self::OutputClosed => return ExitCode::from(OUTPUT_CLOSED_EXIT_CODE),
             Self::Stopped(signal) => return ExitCode::from(signal.exit_code()),
             Self::Usage(message) => (message, USAGE_EXIT_CODE),
             Self::Failed(message) => (message, 1),

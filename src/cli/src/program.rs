@@ -85,6 +85,24 @@ enum Command {
 }
 
 impl Command {
+    /// Whether the command only lists what exists, so that its reader may stop at any line. The
+    /// exit code of every other command reports a verdict, a measurement or a change.
+    const fn is_listing(&self) -> bool {
+        match self {
+            Self::Scenarios(_)
+            | Self::Sizes(_)
+            | Self::Outages(_)
+            | Self::Leases(_)
+            | Self::Hot(_)
+            | Self::Decode(_)
+            | Self::Completions(_)
+            | Self::Man(_) => true,
+            Self::Nodes(command) => command.is_listing(),
+            Self::Inspect(command) => command.is_listing(),
+            _ => false,
+        }
+    }
+
     fn run(self, given: UserSettings) -> Result<(), CommandError> {
         // Only `node` can run with a wrong date on this machine, because it takes its time from the
         // drivers.
@@ -145,6 +163,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
     };
+    let is_listing = arguments.command.is_listing();
     let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -152,7 +171,10 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
             // Let the queue of log lines drain first, because a full queue would drop the error
             // message.
             output_queue::flush();
-            error.report()
+            match error {
+                CommandError::OutputClosed if is_listing => ExitCode::SUCCESS,
+                error => error.report(),
+            }
         }
     };
     output_queue::flush();

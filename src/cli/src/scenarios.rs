@@ -134,9 +134,24 @@ pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandEr
     } else {
         Origin::File
     };
-    SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
-        CommandError::Usage(format!("{name}:{line}: {reason}"))
-    })
+    let file =
+        SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
+            CommandError::Usage(format!("{name}:{line}: {reason}"))
+        })?;
+    refuse_empty(name, &file)?;
+    Ok(file)
+}
+
+/// Fails for a file without any key. Such a file is usually left by a command that has failed, and
+/// would silently stand for a cluster without faults.
+pub(crate) fn refuse_empty(name: &str, file: &SettingsFile) -> Result<(), CommandError> {
+    if file.lines.is_empty() && file.others.is_empty() {
+        return Err(CommandError::Usage(format!(
+            "{name} is empty, or has only comments: add a setting or an operation. `leasehold \
+             scenarios failover` prints an example"
+        )));
+    }
+    Ok(())
 }
 
 /// Reads a stored scenario from its source again. `None` if that was a pipe, or is no longer valid.

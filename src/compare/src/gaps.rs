@@ -73,7 +73,7 @@ impl Gaps {
         }
         let consecutive = with_consecutive_partitions(batch);
         let formats = FORMATS.map(|format| {
-            let size = |batch| Some(codec::encode(format, batch).ok()?.len());
+            let size = |batch| Some(codec::encode(format.variant_for(batch), batch).ok()?.len());
             let sizes = Sizes {
                 bytes: size(batch),
                 consecutive_bytes: size(&consecutive),

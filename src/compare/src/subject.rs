@@ -14,7 +14,7 @@ use std::time::Duration;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{self, Format, record};
+use leasehold_format::codec::{self, DecodeError, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::Workload;
@@ -121,9 +121,9 @@ pub struct Subject {
     aged: Option<AgedSizes>,
     assumed_starts: Option<AssumedStarts>,
     gaps: Option<Gaps>,
-    /// A warning about the input file, such as a missing column, or holders that can be decoded in
-    /// more than one way.
+    /// A warning about the input file, such as a missing column.
     problem: Option<String>,
+    doubt: Option<DecodeError>,
 }
 
 /// Why leases can't be measured. The message names the file or the workload, and the position of an
@@ -189,16 +189,21 @@ impl Subject {
     /// without a start is assumed to be up to 5 s old.
     ///
     /// # Errors
-    /// If the file can't be read, is invalid, or is larger than 1 GiB. The limits of
-    /// [`new`](Self::new) apply too.
+    /// If the file can't be read, is invalid, leaves a holder open, or is larger than 1 GiB. The
+    /// limits of [`new`](Self::new) apply too.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
         let name = path.as_ref().display().to_string();
         let bytes =
             read_file(path.as_ref()).map_err(|error| SubjectError(format!("{name}: {error}")))?;
-        Self::parse(&name, &bytes)
+        let subject = Self::parse(&name, &bytes)?;
+        match subject.doubt() {
+            Some(doubt) => Err(SubjectError(format!("{name}: {doubt}"))),
+            None => Ok(subject),
+        }
     }
 
-    /// Parses the content of a file, as [`read`](Self::read) does.
+    /// Parses the content of a file, as [`read`](Self::read) does. The caller must look at the
+    /// [`doubt`](Self::doubt).
     #[doc(hidden)]
     pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, SubjectError> {
         Self::detect_and_parse(name, bytes)
@@ -212,12 +217,12 @@ impl Subject {
         let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
         if text.iter().take(64).any(is_binary) {
             let decoded = if record::is_record(bytes) {
-                record::decode_record(bytes)?.decode()?
+                record::decode_record(bytes)?.decode_lenient()?
             } else {
-                codec::decode(bytes)?
+                codec::decode_lenient(None, bytes)?
             };
             return Ok(Self {
-                problem: describe_ambiguity(decoded.ambiguous_leases, decoded.batch.len()),
+                doubt: decoded.doubt,
                 ..Self::checked(name, decoded.batch)?
             });
         }
@@ -287,6 +292,7 @@ impl Subject {
             aged: None,
             assumed_starts: None,
             problem: None,
+            doubt: None,
         })
     }
 
@@ -360,6 +366,12 @@ impl Subject {
         self.gaps().map(describe_gaps).unwrap_or_default()
     }
 
+    /// Why the bytes of the file leave open which leases were written.
+    #[doc(hidden)]
+    pub fn doubt(&self) -> Option<&DecodeError> {
+        self.doubt.as_ref()
+    }
+
     /// A warning if the leases may not be those that were written to the file.
     #[doc(hidden)]
     pub fn warning(&self) -> Option<String> {
@@ -398,18 +410,6 @@ impl Subject {
             self.assumed_starts_text()
         )
     }
-}
-
-/// A warning that `ambiguous` of the `leases` of a batch can be decoded in more than one way.
-/// `None` if `ambiguous` is 0.
-pub fn describe_ambiguity(ambiguous: usize, leases: usize) -> Option<String> {
-    if ambiguous == 0 {
-        return None;
-    }
-    Some(format!(
-        "{ambiguous} of {leases} leases can be decoded in more than one way: compact-v1 was written with more \
-         than 8 node ids for at most 8 names"
-    ))
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

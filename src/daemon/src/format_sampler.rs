@@ -212,6 +212,10 @@ pub(crate) fn measure(batch: &LeaseBatch) -> [FormatMeasurement; 3] {
                 measurement.bytes = Some(measured.bytes as u64);
                 measurement.encode_us = Some(measured.encode.median * 1e6);
                 measurement.decode_us = Some(measured.decode.median * 1e6);
+                if format.variant_for(&batch) == Format::CompactV2 {
+                    let note = "it is compact-v2 here, which no release of Ignite reads";
+                    measurement.note = Some(note.to_owned());
+                }
             }
             Some(Err(error)) => measurement.note = Some(format!("it {error}")),
             None => measurement.note = naive_note.map(str::to_owned),

@@ -10,7 +10,9 @@ pub mod codec;
 mod injected;
 pub mod model;
 
-pub use crate::codec::{DecodeError, Decoded, DeltaLog, EncodeError, Format, decode, encode};
+pub use crate::codec::{
+    DecodeError, Decoded, DeltaLog, EncodeError, Format, decode, decode_lenient, encode,
+};
 pub use crate::model::batch::LeaseBatch;
 pub use crate::model::hlc::HybridTimestamp;
 pub use crate::model::ids::{GroupId, Incarnation, NodeId};

@@ -70,6 +70,12 @@ impl History {
         self.batches.is_none()
     }
 
+    /// Whether the last batch has leases of distribution zones.
+    pub(crate) fn has_zone_leases(&self) -> bool {
+        let batches = self.batches.as_ref();
+        batches.is_some_and(|batches| batches.leases.first_zone().is_some())
+    }
+
     /// The time of the last revision.
     pub(crate) const fn time(&self) -> HybridTimestamp {
         self.time

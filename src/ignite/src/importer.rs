@@ -108,7 +108,10 @@ pub struct Importer<'a> {
     /// The id of the Ignite cluster, if the dump contains it.
     cluster_id: Option<Uuid>,
     running: Option<RunningCluster>,
-    has_ambiguous_leases: bool,
+    /// Whether a batch of the dump is imported even if its bytes leave a doubt.
+    is_lenient: bool,
+    /// Number of batches of the dump that were imported despite a doubt.
+    doubtful_batches: u64,
     warnings: u64,
 }
 
@@ -135,9 +138,16 @@ impl<'a> Importer<'a> {
             settings: LeaseSettings::default(),
             cluster_id: None,
             running: None,
-            has_ambiguous_leases: false,
+            is_lenient: false,
+            doubtful_batches: 0,
             warnings: 0,
         })
+    }
+
+    /// Makes [`read_dump`](Self::read_dump) accept a batch whose bytes leave open which leases were
+    /// written, with a warning. By default, the line of such a batch counts as damaged.
+    pub fn set_lenient(&mut self, is_lenient: bool) {
+        self.is_lenient = is_lenient;
     }
 
     /// Reads the nodes, replicas and settings of a running cluster, and blocks until it has
@@ -343,14 +353,21 @@ impl<'a> Importer<'a> {
             None => codec::encode(Format::CompactV1, &LeaseBatch::default())
                 .map_err(|error| damaged(&error))?,
         };
-        let decoded = codec::decode(&payload).map_err(|error| damaged(&error))?;
+        let decoded = codec::decode_lenient(None, &payload).map_err(|error| damaged(&error))?;
         check_name_bytes(&decoded.batch).map_err(|error| damaged(&error))?;
-        if decoded.ambiguous_leases > 0 && !self.has_ambiguous_leases {
-            self.has_ambiguous_leases = true;
-            self.warn(
-                "holders in this batch, and maybe in later ones, can be decoded in more than one \
-                 way: compact-v1 was written with more than 8 node ids for at most 8 names",
-            );
+        // A line of a dump has no length, and a batch that ends after its tables can be valid. But
+        // a cluster with leases of zones never returns to the format of Ignite 3.0.
+        if decoded.format == Format::CompactV1TablesOnly && self.history.has_zone_leases() {
+            return Err(damaged(&"it is cut off before its distribution zones"));
+        }
+        if let Some(doubt) = &decoded.doubt {
+            if !self.is_lenient {
+                return Err(damaged(&format_args!("{doubt} (--lenient accepts that)")));
+            }
+            self.doubtful_batches += 1;
+            if self.doubtful_batches == 1 {
+                self.warn(format_args!("the batch of revision {revision}: {doubt}"));
+            }
         }
         let batch = decoded.batch.clone();
         self.add_batch(entry.time, &payload, decoded)
@@ -478,7 +495,14 @@ impl<'a> Importer<'a> {
         let unknown = Some(self.outages.unknown_periods).filter(|periods| *periods > 0).map(|periods| {
             format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "interval"))
         });
-        for warning in [stale, gaps, unusable, unknown].into_iter().flatten() {
+        let doubts = (self.doubtful_batches > 1).then(|| {
+            let batches = counted(self.doubtful_batches, "batch");
+            format!("the leases of {batches} may differ from those that Ignite has written")
+        });
+        for warning in [doubts, stale, gaps, unusable, unknown]
+            .into_iter()
+            .flatten()
+        {
             self.warnings += 1;
             (self.on_warning)(&warning);
         }

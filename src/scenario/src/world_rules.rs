@@ -17,6 +17,9 @@ pub struct WorldRules {
     /// [`StoreMajority`]. A driver crashes and pauses with its node. Until the store has a leader
     /// again, all requests wait.
     pub store_runs_on_nodes: bool,
+    /// Whether the real system serves a partition only while a majority of its voting replicas is
+    /// up. The simulated nodes ignore this rule, so measurements and forecasts have to apply it.
+    pub needs_group_majority: bool,
 }
 
 impl WorldRules {
@@ -27,11 +30,13 @@ impl WorldRules {
                 nodes_watch_store: false,
                 elects_any_replica: false,
                 store_runs_on_nodes: false,
+                needs_group_majority: false,
             },
             Model::Ignite3 => Self {
                 nodes_watch_store: true,
                 elects_any_replica: true,
                 store_runs_on_nodes: true,
+                needs_group_majority: true,
             },
         }
     }

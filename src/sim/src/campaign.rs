@@ -16,6 +16,7 @@ use leasehold_scenario::{Action, Expectation, Scenario};
 
 use crate::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
 use crate::cluster::Cluster;
+use crate::cluster::outcomes::MissedOperation;
 use crate::expectations::{ExpectationResult, RunTotals, evaluate};
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
@@ -90,6 +91,8 @@ pub struct RunResult {
     /// The checks that this run had to skip, for example because no driver was working when the
     /// run ended. The report lists them, so that the user does not think they have passed.
     pub omissions: Vec<Omission>,
+    /// The operations that have not happened in this run, including random ones.
+    pub missed_operations: Vec<MissedOperation>,
     /// The outages, renewal margins, writes and other metrics of the run.
     pub measures: RunMetrics,
     /// Whether this run, taken alone, has met each limit that the scenario sets, such as a limit
@@ -201,6 +204,7 @@ pub(crate) fn run_observed(
         checks: checker.checks().collect(),
         partition_time: checker.partition_time(),
         omissions: checker.omissions(cluster),
+        missed_operations: cluster.missed_operations(),
         measures,
         expectations,
         is_stopped_early: !has_ended(&simulation) && checker.violation().is_none(),
@@ -348,6 +352,8 @@ pub struct CampaignSummary {
     pub partition_time: PartitionTime,
     /// The checks that some runs could not make, each with the number of these runs.
     pub omissions: BTreeMap<Omission, u64>,
+    /// The operations that have happened in none of the runs, with the reasons of the lowest seed.
+    pub missed_operations: Vec<MissedOperation>,
     /// The metrics of all runs together. They list the individual outages only if there is a
     /// single run.
     pub measures: RunMetrics,
@@ -384,6 +390,20 @@ impl CampaignSummary {
         for omission in &result.omissions {
             *self.omissions.entry(*omission).or_default() += 1;
         }
+        let mut missed = result.missed_operations.clone();
+        if self.seeds > 1 {
+            let mut others = std::mem::take(&mut self.missed_operations);
+            if self
+                .totals
+                .keys()
+                .next()
+                .is_some_and(|lowest| *lowest < result.seed)
+            {
+                std::mem::swap(&mut missed, &mut others);
+            }
+            missed.retain(|one| others.iter().any(|other| other.operation == one.operation));
+        }
+        self.missed_operations = missed;
         self.partition_time.total += result.partition_time.total;
         self.partition_time.demanded += result.partition_time.demanded;
         self.elapsed += result.elapsed;

@@ -9,7 +9,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
-use crate::measure::RunMetrics;
+use crate::measure::{Distribution, RunMetrics};
 
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -27,8 +27,11 @@ pub struct ExpectationResult {
     /// was nothing to measure, which happens if the limit is on the margin of renewals and no
     /// lease was renewed.
     pub measured: Option<u64>,
-    /// Whether the measured value is within the limit. A missing value does not meet any limit.
+    /// Whether the runs have shown that the limit holds. A missing value does not meet any limit.
     pub is_met: bool,
+    /// Whether the measured value is within the limit, but does not show that the limit holds, for
+    /// example because a run ended during an outage. `is_met` is then false.
+    pub is_inconclusive: bool,
     /// The seed of the single run with the worst value for this limit, so that the user can replay
     /// it. If several runs are equally bad, it is the lowest of their seeds.
     pub worst_seed: Option<u64>,
@@ -49,7 +52,13 @@ impl ExpectationResult {
             Limit::AtLeast(_) => other.measured.cmp(&self.measured),
             Limit::AtMost(_) => self.measured.cmp(&other.measured),
         };
-        order.then(other.worst_seed.cmp(&self.worst_seed)).is_gt()
+        let is_failed = |result: &Self| !result.is_met && !result.is_inconclusive;
+        is_failed(self)
+            .cmp(&is_failed(other))
+            .then(self.is_inconclusive.cmp(&other.is_inconclusive))
+            .then(order)
+            .then(other.worst_seed.cmp(&self.worst_seed))
+            .is_gt()
     }
 }
 
@@ -99,19 +108,46 @@ pub(crate) fn evaluate(
             let measure = expectation.measure;
             let percentile = expectation.percentile.unwrap_or(worst);
             let measured = measured(metrics, totals, measure, percentile);
-            let is_met = measured.is_some_and(|value| allowed.contains(&value));
+            let is_within = measured.is_some_and(|value| allowed.contains(&value));
+            let is_inconclusive = is_within
+                && matches!((measure, limit), (Measure::Unserved, Limit::AtMost(max))
+                    if could_outages_exceed(metrics, percentile, max));
             results.push(ExpectationResult {
                 measure,
                 unit: measure.unit(),
                 percentile,
                 limit,
                 measured,
-                is_met,
+                is_met: is_within && !is_inconclusive,
+                is_inconclusive,
                 worst_seed: None,
             });
         }
     }
     results
+}
+
+/// The lengths of all times in which a partition was not served.
+fn interruptions(metrics: &RunMetrics) -> Distribution {
+    let mut times = metrics.unserved.clone();
+    times.add(&metrics.never_served);
+    times.add(&metrics.planned_moves);
+    times
+}
+
+/// Whether this percentile of the interruptions could be above `max` microseconds, although the
+/// measured one is not. An interruption that the end of a run has cut short can have any length.
+fn could_outages_exceed(metrics: &RunMetrics, percentile: f64, max: u64) -> bool {
+    if metrics.has_lost_group_majority {
+        return true;
+    }
+    let times = interruptions(metrics);
+    let open_percent = 100.0 * metrics.open_outages as f64 / times.count().max(1) as f64;
+    let worst_case = percentile + open_percent;
+    worst_case > 100.0
+        || times
+            .percentile(worst_case)
+            .is_some_and(|time| time.micros() > max)
 }
 
 fn measured(
@@ -128,10 +164,8 @@ fn measured(
     };
     match measure {
         Measure::Unserved => {
-            let mut times = metrics.unserved.clone();
-            times.add(&metrics.never_served);
-            times.add(&metrics.planned_moves);
-            Some(times.percentile(percentile).unwrap_or_default().micros())
+            let time = interruptions(metrics).percentile(percentile);
+            Some(time.unwrap_or_default().micros())
         }
         Measure::Margin => metrics
             .renewal_margins

@@ -55,6 +55,9 @@ pub struct RunMetrics {
     /// How many partitions were unserved when their run ended, including those that were never
     /// served.
     pub unserved_at_end: u64,
+    /// How many of `unserved_at_end` were in an outage. A partition is in none if it was only just
+    /// created in a working cluster, or if a planned move has only just begun.
+    pub open_outages: u64,
     /// For each partition that no node has served during the whole run, how long the partition has
     /// existed. Partitions that are at most one lease interval old are left out, because their
     /// first lease could still be on its way.
@@ -101,6 +104,12 @@ pub struct RunMetrics {
     /// The largest number of nodes that were down at the same time. For several runs, it is the
     /// highest value of any run.
     pub most_nodes_down: usize,
+    /// Whether the store has lost the majority of its voters at some time, and so has stopped.
+    pub has_lost_store_majority: bool,
+    /// Whether a partition has lost the majority of its replicas while the store was working, in a
+    /// model that needs this majority. Simulated nodes serve such a partition, so its real outage
+    /// would be longer than the measured one.
+    pub has_lost_group_majority: bool,
     /// How many leases lapsed: their holder was running, but stopped serving because no renewal
     /// had arrived.
     pub expiries: u64,
@@ -181,6 +190,9 @@ impl RunMetrics {
         self.expiries += other.expiries;
         self.without_majority += other.without_majority;
         self.most_nodes_down = self.most_nodes_down.max(other.most_nodes_down);
+        self.open_outages += other.open_outages;
+        self.has_lost_store_majority |= other.has_lost_store_majority;
+        self.has_lost_group_majority |= other.has_lost_group_majority;
         self.holder_changes += other.holder_changes;
         self.never_served.add(&other.never_served);
         for (object, other) in &other.object_outages {
@@ -277,6 +289,7 @@ impl MetricsCollector {
             .groups()
             .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
         self.metrics.without_majority = groups.count() as u64;
+        self.metrics.has_lost_store_majority = cluster.has_lost_store_majority();
         self.metrics.traffic = cluster.message_counts();
         self.metrics.outages = self.outages.measured();
         let is_long = |outage: &&Outage| outage.duration(cluster.now()) > LONG;
@@ -292,6 +305,15 @@ impl MetricsCollector {
         for (group, unserved) in cluster.serving().unserved() {
             self.metrics.unserved_at_end += 1;
             let duration = cluster.now() - unserved.since;
+            let is_routine = if unserved.was_served {
+                unserved.last_server.is_some_and(|server| server.is_planned)
+                    && duration <= MAX_PLANNED_MOVE
+            } else {
+                duration <= lease_interval && self.metrics.first_served.count() > 0
+            };
+            if !is_routine {
+                self.metrics.open_outages += 1;
+            }
             if unserved.was_served {
                 self.record_unserved(group, duration).unserved_at_end += 1;
             } else if duration > lease_interval {
@@ -410,6 +432,25 @@ fn watched_leases(cluster: &Cluster) -> LeaseBatch {
     watched.map_or_else(LeaseBatch::default, |watched| watched.update.batch.clone())
 }
 
+/// Whether the cluster could serve a partition that the real system of its model could not, because
+/// only a minority of the replicas is running. Without a store, neither of them serves anything.
+fn lacks_group_majority(cluster: &Cluster) -> bool {
+    if !cluster.scenario().world_rules().needs_group_majority || cluster.is_store_majority_lost() {
+        return false;
+    }
+    let nodes = cluster.nodes().iter();
+    let away: BTreeSet<_> = nodes
+        .filter(|node| node.id().is_none() || node.is_paused())
+        .map(|node| &node.name)
+        .collect();
+    let catalog = cluster.catalog();
+    let is_up = |name: &NodeName| !away.contains(name);
+    !away.is_empty()
+        && catalog
+            .groups()
+            .any(|group| catalog.assignment(group).has_only_minority(is_up))
+}
+
 impl Observer for MetricsCollector {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         if let Event::WatchSent { event, .. } = event
@@ -459,6 +500,15 @@ impl Observer for MetricsCollector {
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.outages.on_cluster_event(cluster, event);
         let metrics = &mut self.metrics;
+        if matches!(
+            event,
+            ClusterEvent::NodeDown(_)
+                | ClusterEvent::NodeUp(_)
+                | ClusterEvent::OperationExecuted(_)
+        ) {
+            metrics.has_lost_group_majority =
+                metrics.has_lost_group_majority || lacks_group_majority(cluster);
+        }
         match event {
             ClusterEvent::Driver(_, event) => match event {
                 DriverEvent::Rebalancing(leases) => metrics.moved_leases += *leases as u64,

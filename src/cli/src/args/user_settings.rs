@@ -75,6 +75,10 @@ impl UserSettings {
                 )));
             }
             given.scenario = given.scenario.or(scenario);
+            // Without a scenario or `--do`, `check` runs this file instead of its random faults.
+            if command == "check" && given.scenario.is_none() && !matches.contains_id("texts") {
+                scenarios::refuse_empty(&path.display().to_string(), &file)?;
+            }
             given.config = Some(path.display().to_string());
             if file.settings.is_given("operation") {
                 given.source = Some(Source {

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use leasehold_scenario::{Limit, Measure, Unit};
-use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 
 use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
@@ -20,7 +19,14 @@ pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
         .left("limit", limit)
         .right("measured", measured)
         .left("", |result| {
-            if result.is_met { "met" } else { "NOT MET" }.to_owned()
+            let state = if result.is_met {
+                "met"
+            } else if result.is_inconclusive {
+                "NOT SHOWN"
+            } else {
+                "NOT MET"
+            };
+            state.to_owned()
         })
         .text();
     if results
@@ -55,7 +61,12 @@ pub(crate) fn first_failed_seed(results: &[ExpectationResult]) -> Option<u64> {
     results.iter().find(|result| !result.is_met)?.worst_seed
 }
 
-/// An error with a line for each expectation that is not met.
+/// Whether the measured value is outside the limit, or missing.
+pub(crate) const fn is_failed(result: &ExpectationResult) -> bool {
+    !result.is_met && !result.is_inconclusive
+}
+
+/// An error with a line for each expectation that has failed.
 pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
     let describe = |result| {
         format!(
@@ -67,7 +78,7 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
     };
     let unmet: Vec<_> = results
         .iter()
-        .filter(|result| !result.is_met)
+        .filter(|result| is_failed(result))
         .map(describe)
         .collect();
     if unmet.is_empty() {
@@ -77,24 +88,20 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
     }
 }
 
-/// Warns if an expectation is met, but proves less than its author probably intended: because the
-/// run ended during an outage, or because its percentile lets most margins be below the limit.
-pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &CampaignSummary) {
+/// Warns of a percentile that lets most margins be below the limit, which its author probably did
+/// not intend.
+pub(crate) fn warn_of_weak_limits(results: &[ExpectationResult]) {
     for result in results.iter().filter(|result| result.is_met) {
-        let name = name(result);
         let rest = 100.0 - result.percentile;
-        match (result.measure, result.limit) {
-            (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
-                warn(format!(
-                    "{name}: a run ended during an outage, so the outage could have lasted longer"
-                ));
-            }
-            (Measure::Margin, Limit::AtLeast(_)) if rest < 50.0 => {
-                warn(format!(
-                    "{name} allows most margins to be lower: did you mean percentile = {rest:.1}?"
-                ));
-            }
-            _ => {}
+        if matches!(
+            (result.measure, result.limit),
+            (Measure::Margin, Limit::AtLeast(_))
+        ) && rest < 50.0
+        {
+            warn(format!(
+                "{} allows most margins to be lower: did you mean percentile = {rest:.1}?",
+                name(result)
+            ));
         }
     }
 }

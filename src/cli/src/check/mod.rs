@@ -12,6 +12,7 @@ mod page;
 mod progress;
 mod report;
 mod stores;
+mod verdict;
 
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -26,7 +27,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Action, Scenario, Source, keys};
+use leasehold_scenario::{Action, Operation, Scenario, Source, keys};
 use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
@@ -44,6 +45,7 @@ use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
 use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
+use crate::check::verdict::{Demands, Verdict, has_random_faults, store_majority};
 use crate::output::{self, CommandError, print_message, warn};
 use crate::signals::EndSignal;
 use crate::{live, output_file, scenarios};
@@ -59,7 +61,8 @@ use crate::{live, output_file, scenarios};
 /// code 1. With --keep-going, it runs all seeds first, and then does this for each violation.
 ///
 /// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in
-/// the scenario.
+/// the scenario, or if the runs leave something open: a fault that you asked for never happened, no
+/// seed could check availability, or partitions were still not served at the end.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("view").args(["trace", "html"]).multiple(true)))]
 #[command(group(ArgGroup::new("file").args(["save", "html"]).multiple(true)))]
@@ -106,6 +109,9 @@ pub(crate) struct Check {
     /// Continue after a violation, and report every seed that has one
     #[arg(long, conflicts_with = "replay")]
     keep_going: bool,
+    /// Exit with code 0 even if the report says NOT CHECKED
+    #[arg(long, hide_short_help = true)]
+    allow_unchecked: bool,
     /// Number of threads [default: the number of CPU cores]
     #[arg(long, value_name = "N", conflicts_with = "replay",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -230,6 +236,18 @@ impl Check {
                 ));
             }
         }
+        // A percentile of a built-in swarm describes many seeds together. The random faults of a
+        // single seed can take up most of its run.
+        let seeds = self.seeds(&scenario);
+        let is_single_seed = self.replay.is_some() || seeds.end - seeds.start == 1;
+        if settings.origin("expect") == Origin::BuiltIn
+            && scenario.swarm.is_some()
+            && is_single_seed
+        {
+            scenario
+                .expectations
+                .retain(|expectation| expectation.percentile.is_none());
+        }
         self.store.restrict(&mut scenario);
         scenario.validate().map_err(invalid)?;
         let end = end_of_operations(&scenario);
@@ -316,7 +334,7 @@ impl Check {
             failed.extend(summary.failed.clone());
         }
         failed.sort_by_key(|result| result.seed);
-        let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
+        let info = self.campaign_info(basis, &summary, jobs, elapsed, &interrupt);
         let violations: Vec<_> = failed
             .into_iter()
             .map(|result| self.investigate(scenario, result, &interrupt.is_set))
@@ -325,27 +343,42 @@ impl Check {
         let first = violations.first();
         let seed = first
             .map(|report| report.result.seed)
-            .or(expectations::first_failed_seed(&info.expectations))
+            .or(expectations::first_failed_seed(&info.verdict.expectations))
             .or(only_seed);
-        self.write_page(scenario, seed, &info, &summary, first, &interrupt)?;
-        printed?;
-        exit_result(&info, &interrupt, &violations)
+        self.write_page(scenario, seed, &info, first, &interrupt)?;
+        exit_result(&info, &interrupt, &violations).and(printed)
+    }
+
+    /// The operations of the scenario that the user has chosen. Those of `--do` are the last ones.
+    fn own_operations<'a>(&self, basis: &'a Basis) -> &'a [Operation] {
+        let operations = &basis.scenario.operations;
+        let is_saved_seed = basis.scenario.swarm.is_none() && has_random_faults(&basis.scenario);
+        if is_saved_seed || basis.settings.origin("operation") == Origin::BuiltIn {
+            &operations[operations.len().saturating_sub(self.operations.texts.len())..]
+        } else {
+            operations
+        }
     }
 
     fn campaign_info(
         &self,
-        scenario: &Scenario,
+        basis: &Basis,
         summary: &CampaignSummary,
         jobs: usize,
         elapsed: Duration,
         interrupt: &Interrupt,
     ) -> CampaignInfo<'_> {
+        let scenario = &basis.scenario;
+        let demands = Demands {
+            scenario,
+            own_operations: self.own_operations(basis),
+            allows_unchecked: self.allow_unchecked,
+        };
         CampaignInfo {
             scenario: self.scenario_name().unwrap_or(Source::UNNAMED),
             data_flags: self.data_flags(),
             model: scenario.model,
-            nodes: scenario.cluster.nodes,
-            store_majority: scenario.store_majority(summary.measures.most_nodes_down),
+            store_majority: store_majority(scenario, summary),
             first_driver_host: scenario
                 .driver_hosts()
                 .into_iter()
@@ -356,11 +389,7 @@ impl Check {
                 .as_ref()
                 .map(|state| state.catalog.clone()),
             show_objects: self.cluster.flag().is_some() || !self.operations.texts.is_empty(),
-            expectations: if summary.seeds > 0 && summary.failed.is_none() {
-                summary.evaluate(&scenario.expectations)
-            } else {
-                Vec::new()
-            },
+            verdict: Verdict::of(&demands, summary),
             has_random_schedule: scenario.swarm.is_some(),
             arguments: self
                 .scenario
@@ -422,7 +451,7 @@ impl Check {
         summary: &CampaignSummary,
         violations: &[ViolationReport],
     ) -> Result<(), CommandError> {
-        expectations::warn_of_weak_results(&info.expectations, summary);
+        expectations::warn_of_weak_limits(&info.verdict.expectations);
         if self.json {
             let mut document = report::to_json(info, summary, violations.first());
             if self.keep_going {
@@ -473,7 +502,7 @@ impl Check {
         if !result.is_stopped_early {
             summary.add(result.clone());
         }
-        let info = self.campaign_info(scenario, &summary, 1, progress.finish(), &interrupt);
+        let info = self.campaign_info(basis, &summary, 1, progress.finish(), &interrupt);
         let violation = result.violation.is_some().then(|| ViolationReport {
             explanation: explain(&drawn, self.store.factory(), &result),
             result,
@@ -485,16 +514,8 @@ impl Check {
         } else {
             self.print(basis, &info, &summary, violation.as_slice())
         };
-        self.write_page(
-            scenario,
-            Some(seed),
-            &info,
-            &summary,
-            violation.as_ref(),
-            &interrupt,
-        )?;
-        printed?;
-        exit_result(&info, &interrupt, violation.as_slice())
+        self.write_page(scenario, Some(seed), &info, violation.as_ref(), &interrupt)?;
+        exit_result(&info, &interrupt, violation.as_slice()).and(printed)
     }
 
     /// Checks `--html` and the flags that filter its page. This is done before the runs, which can
@@ -533,7 +554,6 @@ impl Check {
         scenario: &Scenario,
         seed: Option<u64>,
         info: &CampaignInfo<'_>,
-        summary: &CampaignSummary,
         report: Option<&ViolationReport>,
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
@@ -584,7 +604,6 @@ impl Check {
             filter: &filter,
             chart: &chart,
             report,
-            reservation: report::reservation(info, summary),
         };
         output_file::write(file, page.to_html().as_bytes(), self.force)?;
         print_message(&format!("wrote {}", file.display()));
@@ -681,7 +700,7 @@ fn exit_result(
 ) -> Result<(), CommandError> {
     match (violations, interrupt.signal()) {
         ([], Some(signal)) => Err(CommandError::Stopped(signal)),
-        ([], None) => expectations::to_result(&info.expectations),
+        ([], None) => info.verdict.to_result(),
         ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(
             &only.result,
         ))),

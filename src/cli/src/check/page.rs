@@ -23,8 +23,6 @@ pub(crate) struct SeedPage<'a> {
     pub filter: &'a Filter,
     pub chart: &'a SeedChart,
     pub report: Option<&'a ViolationReport>,
-    /// A caveat for the title of a run without a violation, such as "partitions ended NOT SERVED".
-    pub reservation: Option<&'static str>,
 }
 
 impl SeedPage<'_> {
@@ -33,8 +31,10 @@ impl SeedPage<'_> {
         let run = format!("{}, seed {}", self.info.scenario, self.scenario.seed);
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
-            None if self.has_failed_expectation() => format!("{run}: an expectation is not met"),
-            None => match self.reservation {
+            None if self.info.verdict.has_failed_expectation() => {
+                format!("{run}: an expectation is not met")
+            }
+            None => match self.info.verdict.reservation() {
                 Some(reservation) => format!("{run}: no violation, but {reservation}"),
                 None => format!("{run}: no violation"),
             },
@@ -68,10 +68,6 @@ impl SeedPage<'_> {
             sections: &sections,
         };
         page.to_html()
-    }
-
-    fn has_failed_expectation(&self) -> bool {
-        self.info.expectations.iter().any(|result| !result.is_met)
     }
 
     fn describe_run(&self) -> String {
@@ -136,7 +132,10 @@ impl SeedPage<'_> {
             }
             add("command", "Replay", &report.replay_command(self.info));
         } else {
-            if self.has_failed_expectation() {
+            for text in &self.info.verdict.unchecked {
+                add("bad", "Not checked", text);
+            }
+            if self.info.verdict.has_failed_expectation() {
                 add(
                     "bad",
                     "Expectations",

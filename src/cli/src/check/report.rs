@@ -16,7 +16,6 @@ use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Action, Scenario, Source, StoreMajority};
 use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Omission, Violation};
-use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::explanation::{Explanation, TimelineEntry};
 use leasehold_sim::shrink::ShrinkResult;
 use serde_json::{Value, json};
@@ -24,6 +23,7 @@ use serde_json::{Value, json};
 use crate::args::shell::wrapped_command;
 use crate::basis::{Basis, SIMULATED};
 use crate::build_info;
+use crate::check::verdict::Verdict;
 use crate::check::{expectations, metrics, outages};
 use crate::output::{
     CommandError, Context, Table, count, counted, decimal, misread_warning, paragraph,
@@ -44,17 +44,13 @@ pub(crate) struct CampaignInfo<'a> {
     /// a saved scenario needs them, because the file does not contain the cluster's leases.
     pub data_flags: String,
     pub model: Model,
-    /// Number of nodes of the cluster.
-    pub nodes: u32,
-    /// Whether the store of a real cluster would have kept its majority when the largest number of
-    /// nodes was down. The simulated store keeps working in any case, so the report warns if a
-    /// real one would not.
+    /// Whether the store has kept the majority of its voters.
     pub store_majority: StoreMajority,
     /// The node on which the active driver runs at the start, if drivers run on nodes.
     pub first_driver_host: Option<NodeName>,
     /// The tables and replicas of a stored cluster.
     pub catalog: Option<Arc<Catalog>>,
-    pub expectations: Vec<ExpectationResult>,
+    pub verdict: Verdict,
     /// Whether to name the affected tables and zones.
     pub show_objects: bool,
     /// The flag that selects the store, after a space. Empty for the default.
@@ -282,37 +278,14 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     let reservation = if info.is_interrupted {
         " before the check was interrupted".to_owned()
     } else {
-        reservation(info, summary).map_or(String::new(), |text| format!(", but {text}"))
+        info.verdict
+            .reservation()
+            .map_or(String::new(), |text| format!(", but {text}"))
     };
     let seeds = counted(summary.seeds, "seed");
     match info.scenario {
         Source::UNNAMED => format!("No violation was found in {seeds}{reservation}."),
         name => format!("No violation was found in {seeds} of {name}{reservation}."),
-    }
-}
-
-/// The most important reason why a result without a violation is still not good.
-pub(crate) fn reservation(
-    info: &CampaignInfo<'_>,
-    summary: &CampaignSummary,
-) -> Option<&'static str> {
-    let measures = &summary.measures;
-    if info.expectations.iter().any(|result| !result.is_met) {
-        Some("an expectation is NOT MET")
-    } else if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) {
-        Some("a part was NOT CHECKED")
-    } else if measures.first_misread.is_some() {
-        Some("Ignite would MISREAD a batch")
-    } else if info.has_random_schedule {
-        // With random faults, it is normal that some seeds end with unserved partitions or without
-        // a majority of the store, so neither is worth a warning.
-        None
-    } else if measures.unserved_at_end > 0 {
-        Some("partitions ended NOT SERVED")
-    } else if info.store_majority != StoreMajority::Kept {
-        Some("the real store can STOP")
-    } else {
-        None
     }
 }
 
@@ -391,6 +364,7 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis:
 /// The result, the outages, and everything that limits what the result means.
 fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&describe_result(info, summary));
+    text.push_str(&info.verdict.describe_unchecked());
     for (omission, seeds) in omissions(info, summary) {
         text.push_str(&paragraph(&format!(
             "In {}, the checker could not check {}.",
@@ -416,7 +390,7 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
             "The driver is assumed to start on {node}, and to fail with that node."
         )));
     }
-    text.push_str(&describe_store_majority(info, summary));
+    text.push_str(&describe_store_majority(info));
     text.push_str(&describe_misread_batches(summary));
     if !info.has_random_schedule && has_few_outages(summary) {
         text.push_str(if info.show_objects {
@@ -425,13 +399,13 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
             REPEAT_HINT
         });
     }
-    if !info.expectations.is_empty() {
-        let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
+    let results = &info.verdict.expectations;
+    if !results.is_empty() {
+        let _ = write!(text, "\n{}", expectations::to_text(results));
         if summary.seeds > 1 {
-            text.push_str(&expectations::describe_worst_seeds(
-                &info.expectations,
-                |seed| info.seed_command(seed),
-            ));
+            text.push_str(&expectations::describe_worst_seeds(results, |seed| {
+                info.seed_command(seed)
+            }));
         }
     }
     text
@@ -506,20 +480,18 @@ fn omissions(
     all.filter(|(omission, _)| *omission != Omission::NoTrigger || !info.has_random_schedule)
 }
 
-/// A warning if the real store would have stopped. Otherwise empty.
-fn describe_store_majority(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
-    let verb = match info.store_majority {
-        StoreMajority::Kept => return String::new(),
-        StoreMajority::Uncertain => "can stop",
-        StoreMajority::Lost => "stops",
-    };
-    format!(
-        "NOT SIMULATED: the real store of {} {verb} if {} of {} nodes are down.\n\
-         All leases then lapse, until a majority of the store's nodes is up again.\n",
-        info.model.name(),
-        summary.measures.most_nodes_down,
-        info.nodes
-    )
+/// A sentence if the store has stopped, or could have with other voters. Otherwise empty.
+fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
+    match info.store_majority {
+        StoreMajority::Kept => String::new(),
+        StoreMajority::Uncertain => paragraph(
+            "The store kept its majority, because its voters are assumed to be the first nodes, one \
+             for each driver.",
+        ),
+        StoreMajority::Lost => {
+            paragraph("The store lost the majority of its voters, and meanwhile renewed no lease.")
+        }
+    }
 }
 
 /// A warning if the runs stored a batch from which real Ignite nodes would read wrong holders.
@@ -657,7 +629,9 @@ pub(crate) fn to_json(
         "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
         "recorded_outages": (summary.seeds == 1).then_some(&summary.measures.recorded_outages),
         "outage_score": outages::to_json(&summary.measures.outage_score),
-        "expectations": info.expectations,
+        "expectations": info.verdict.expectations,
+        "unchecked": info.verdict.unchecked,
+        "passed": found.is_none() && !info.is_interrupted && info.verdict.has_passed(),
         "violation": found.map(|found| report_to_json(info, found)),
     })
 }

@@ -41,6 +41,10 @@ pub(crate) struct Inspect {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
+    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
+    /// be wrong
+    #[arg(long)]
+    lenient: bool,
     /// Read from this data directory instead of a file
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "format"])]
     data: Option<PathBuf>,
@@ -59,6 +63,11 @@ pub(crate) struct Inspect {
 }
 
 impl Inspect {
+    /// Whether the command prints a report, and not the bytes of a record.
+    pub(crate) const fn is_listing(&self) -> bool {
+        !self.raw
+    }
+
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let (name, bytes, previous) = match &self.data {
             None if self.raw || self.revision.is_some() => {
@@ -91,7 +100,8 @@ impl Inspect {
             };
         }
         let payload = Payload::new(name, bytes, self.format)?;
-        let breakdown = payload.size_breakdown()?;
+        // What `import` has accepted stays readable.
+        let breakdown = payload.size_breakdown(self.lenient || self.data.is_some())?;
         let mut parts = Vec::new();
         if payload.header_size > 0 {
             parts.push(("stored record", payload.header_size));
@@ -141,6 +151,7 @@ fn json(payload: &Payload, breakdown: &SizeBreakdown, parts: &[(&str, usize)]) -
         "bytes": payload.size(),
         "common_expiration": decoded.batch.common_expiration(),
         "ambiguous": decoded.ambiguous_leases,
+        "doubt": decoded.doubt.as_ref().map(ToString::to_string),
         "parts": parts.collect::<Vec<_>>(),
     });
     for (_, key, value) in counts(breakdown) {

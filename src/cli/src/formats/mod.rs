@@ -34,8 +34,13 @@ pub(crate) struct Decode {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
-    /// Fail, instead of warning, if a lease can be decoded in more than one way
-    #[arg(long, conflicts_with = "data")]
+    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
+    /// be wrong
+    #[arg(long, conflicts_with = "strict")]
+    lenient: bool,
+    /// Refuse such a batch even if it was imported into the directory of --data, which otherwise
+    /// gives a warning
+    #[arg(long)]
     strict: bool,
     /// Read the leases from this data directory instead of a file
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "format"])]
@@ -48,7 +53,7 @@ pub(crate) struct Decode {
 impl Decode {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let batch = match (&self.data, self.revision) {
-            (Some(data), revision) => return print_leases(data, revision),
+            (Some(data), revision) => return print_leases(data, revision, self.strict),
             (None, Some(_)) => {
                 let message = "--revision requires a data directory: set it with --data";
                 return Err(CommandError::Usage(message.to_owned()));
@@ -56,7 +61,7 @@ impl Decode {
             (None, None) => {
                 refuse_directory(&self.file)?;
                 let payload = Payload::read(&Input::new(self.file), self.format)?;
-                payload.decode(self.strict)?.batch
+                payload.decode(self.lenient)?.batch
             }
         };
         print_with(|out| json_lines::write(out, &batch))
@@ -75,7 +80,8 @@ pub(crate) struct Encode {
     /// File with the leases, one JSON object per line. `-` is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Format of the new batch. compact is the oldest of its variants that can store the leases
+    /// Format of the new batch. compact is the oldest format of a release of Ignite that can
+    /// store the leases
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Format,
     /// Output file. `-` is standard output
@@ -101,12 +107,12 @@ impl Encode {
         }
         let input = Input::new(self.file);
         let batch = json_lines::parse(&input.read()?).context(input.name())?;
-        let format = self.format.variant_for(&batch);
-        let mut bytes = codec::encode(format, &batch).context(input.name())?;
+        let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
         if let Some(problem) = json_lines::warning(&batch) {
             warn(format_args!("{}: {problem}", input.name()));
         }
         if self.record {
+            let format = self.format.variant_for(&batch);
             bytes = record::encode_record(format, &bytes).context(input.name())?;
         }
         if to_stdout {

@@ -24,10 +24,15 @@ use crate::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
     stdout_is_terminal, utc, utc_seconds, warn, write_json,
 };
+use crate::query::records::warn_of_doubt;
 use crate::query::{Client, Source, SourceArgs};
 
 /// Maximum number of leases that are listed on a terminal. A pipe or a file gets all of them.
 const MAX_TERMINAL_ROWS: usize = 100;
+
+/// How often a listing is read before the command gives up. A listing of several pages fails if the
+/// instance compacts its revision before the last page is read.
+const MAX_ATTEMPTS: u32 = 3;
 
 /// Show the holder and state of leases
 ///
@@ -95,6 +100,7 @@ impl Leases {
         };
         let Some(GroupSelection::Group(group)) = self.selection else {
             let mut listing = self.list(&source, revision)?;
+            warn_of_doubt(listing.doubt.as_deref());
             if let Some((_, time)) = at {
                 listing.time = time.millis();
                 for entry in &mut listing.leases {
@@ -116,8 +122,12 @@ impl Leases {
         };
         let mut lease = source.ask(&LeaseQuery { group, revision })?;
         if let Some((_, time)) = at {
-            lease = LeaseDetails::new(lease.revision, time, lease.lease);
+            lease = LeaseDetails {
+                doubt: lease.doubt,
+                ..LeaseDetails::new(lease.revision, time, lease.lease)
+            };
         }
+        warn_of_doubt(lease.doubt.as_deref());
         if let Some(holder) = holder.filter(|name| **name != *lease.lease.holder_name) {
             self.check_holder(|| source.nodes())?;
             return Err(CommandError::Failed(format!(
@@ -218,28 +228,40 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), Co
     }))
 }
 
-/// Reads all pages of the leases, now or at a revision.
+/// Reads all pages of the leases, now or at a revision. All pages show the same revision.
 fn read_all(
     source: &Source,
     holder: Option<&str>,
     at: Option<u64>,
 ) -> Result<api::Leases, CommandError> {
-    let mut query = LeasesQuery {
-        after: None,
-        limit: NonZero::new(u32::MAX as usize),
-        holder: holder.map(str::to_owned),
-        revision: at.and_then(NonZero::new),
+    let read_page = |after| {
+        source.ask(&LeasesQuery {
+            after,
+            limit: NonZero::new(u32::MAX as usize),
+            holder: holder.map(str::to_owned),
+            revision: at.and_then(NonZero::new),
+        })
     };
-    let mut listing = source.ask(&query)?;
-    while listing.next > query.after {
-        query.after = listing.next;
-        let page = source.ask(&query)?;
-        listing.revision = page.revision;
-        listing.time = page.time;
-        listing.next = page.next;
-        listing.leases.extend(page.leases);
+    let read_rest = |mut listing: api::Leases| {
+        while let Some(after) = listing.next {
+            let page = read_page(Some(after))?;
+            let is_repeated = page.next.is_some_and(|next| next.id <= after.id);
+            if page.revision != listing.revision || is_repeated {
+                let why = "the pages of the leases don't fit together: check that the instance has \
+                           this release, and that no proxy drops the parameters of /v1/leases";
+                return Err(CommandError::Failed(why.to_owned()));
+            }
+            listing.next = page.next;
+            listing.leases.extend(page.leases);
+        }
+        Ok(listing)
+    };
+    for _ in 1..MAX_ATTEMPTS {
+        if let Ok(listing) = read_rest(read_page(None)?) {
+            return Ok(listing);
+        }
     }
-    Ok(listing)
+    read_rest(read_page(None)?)
 }
 
 fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
@@ -444,6 +466,7 @@ mod tests {
                 3
             ],
             next: None,
+            doubt: None,
         };
         let mut text = Vec::new();
         print_listing(&mut text, &listing, false).unwrap();

@@ -106,6 +106,11 @@ struct Change {
 }
 
 impl Nodes {
+    /// Whether the command lists the nodes, and changes none.
+    pub(crate) const fn is_listing(&self) -> bool {
+        self.command.is_none()
+    }
+
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let client = &self.instance.open()?;
         let json = self.json;

@@ -2,7 +2,7 @@
 //! instance that runs on it. A *record* in this file is the value that the driver stores at a
 //! renewal: a snapshot or a delta.
 
-use std::io::{BufRead, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
@@ -12,7 +12,7 @@ use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
 use leasehold_text::json_lines;
 
-use crate::output::{CommandError, Context, print_with};
+use crate::output::{CommandError, Context, print_with, warn};
 use crate::query::{Client, Source, open_data, read_error};
 
 /// The last snapshot or delta that was stored at or before a given revision.
@@ -45,17 +45,31 @@ pub(crate) fn read_last_record(
 }
 
 /// Prints the leases of a data directory or of the instance that runs on it, at the newest or the
-/// given revision: one JSON object per line.
-pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<(), CommandError> {
+/// given revision: one JSON object per line. With `is_strict`, a doubt about them is an error.
+pub(crate) fn print_leases(
+    data: &Path,
+    revision: Option<Revision>,
+    is_strict: bool,
+) -> Result<(), CommandError> {
+    let check_doubt = |doubt: Option<String>| match doubt {
+        Some(doubt) if is_strict => Err(CommandError::with_context(data.display(), doubt)),
+        doubt => {
+            warn_of_doubt(doubt.as_deref());
+            Ok(())
+        }
+    };
     let client = match open_data(data)? {
         Source::Instance(client) => client,
         Source::Store(store) => {
             let state = records::read(&*store, revision).map_err(read_error)?;
             let state = state.ok_or_else(|| no_batch_error(data, revision))?;
+            check_doubt(state.doubt.as_ref().map(ToString::to_string))?;
             return print_with(|out| json_lines::write(out, state.delta_log.batch()));
         }
     };
-    let mut lines = client.stream(&batch_path(revision))?;
+    let response = client.request(hyper::Method::GET, &batch_path(revision))?;
+    check_doubt(response.header("leasehold-doubt").map(str::to_owned))?;
+    let mut lines = BufReader::new(response);
     loop {
         let mut part = lines.fill_buf().context(client.url())?.to_vec();
         if part.is_empty() {
@@ -66,6 +80,13 @@ pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<()
         // on whole UTF-8 characters.
         lines.read_until(b'\n', &mut part).context(client.url())?;
         print_with(|out| out.write_all(&part))?;
+    }
+}
+
+/// Warns if the leases that a command shows come from an imported batch that leaves a doubt.
+pub(crate) fn warn_of_doubt(doubt: Option<&str>) {
+    if let Some(doubt) = doubt {
+        warn(format_args!("the imported leases can be wrong: {doubt}"));
     }
 }
 
@@ -122,7 +143,7 @@ fn fetch_record(
 fn fetch_log_before(client: &Client, revision: Revision, delta: &[u8]) -> Option<DeltaLog> {
     let fetch = |index| fetch_record(client, Some(revision), Some(index)).ok();
     let (snapshot_revision, snapshot) = fetch(0)?;
-    let snapshot = decode_record(&snapshot).ok()?.decode().ok()?;
+    let snapshot = decode_record(&snapshot).ok()?.decode_lenient().ok()?;
     let log = DeltaLog::new(snapshot_revision, snapshot.batch);
     let mut earlier = 1..DeltaFrame::read(delta).ok()?.delta_index;
     earlier.try_fold(log, |log, index| Some(log.apply(&fetch(index)?.1).ok()?.0))

@@ -87,15 +87,15 @@ impl Verify {
             }
             Err(error) => return Err(error.into()),
         };
-        print_with(|out| {
+        let printed = print_with(|out| {
             if self.json {
                 write_json(out, &report)
             } else {
                 print_report(out, &report)
             }
-        })?;
+        });
         match report.damaged {
-            0 => Ok(()),
+            0 => printed,
             damaged => Err(CommandError::Failed(format!(
                 "{} found{advice}",
                 counted(damaged, "problem")

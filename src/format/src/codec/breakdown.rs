@@ -9,7 +9,7 @@ use crate::codec::compact::{self, GAP, HAS_CANDIDATE, LOGICAL, OWN_EXPIRATION};
 pub use crate::codec::format::Purpose;
 use crate::codec::format::{DecodeError, Decoded, Format};
 use crate::codec::reader::Reader;
-use crate::codec::{decode, decode_as, naive_row_size};
+use crate::codec::{decode_lenient, naive_row_size};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, ObjectId};
@@ -72,10 +72,11 @@ impl SizeBreakdown {
 
 /// Decodes a batch and counts its bytes by purpose. Detects the format if none is given.
 pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdown, DecodeError> {
-    let decoded = match format {
-        Some(format) => decode_as(format, bytes)?,
-        None => decode(bytes)?,
-    };
+    analyze_decoded(decode_lenient(format, bytes)?.without_doubt()?, bytes)
+}
+
+/// Counts the bytes of a batch by purpose. `decoded` is the result of decoding `bytes`.
+pub fn analyze_decoded(decoded: Decoded, bytes: &[u8]) -> Result<SizeBreakdown, DecodeError> {
     let mut counter = SizeCounter {
         reader: Reader::new(bytes),
         counted: 0,

@@ -11,10 +11,12 @@ use std::ops::RangeInclusive;
 use bytes::BufMut;
 
 use crate::codec::dictionary;
+use crate::codec::doubts::{self, readings};
 use crate::codec::format::{
-    DecodeError, Decoded, EncodeError, Format, MAX_PACKED, is_ambiguous_in_v1,
+    DecodeError, DecodeErrorKind, Decoded, EncodeError, Format, MAX_PACKED, PACKED_SHIFT,
+    is_ambiguous_in_v1,
 };
-use crate::codec::reader::{self, Reader, invalid, out_of_range, put, put_at};
+use crate::codec::reader::{self, Reader, decode_error, invalid, out_of_range, put, put_at};
 use crate::codec::varint_words::{Code, read_pair, read_times};
 use crate::injected::inject;
 use crate::model::batch::{LeaseBatch, most_frequent};
@@ -41,10 +43,6 @@ pub(crate) const LOGICAL: u8 = 0x10;
 pub(crate) const GAP: u8 = 0x20;
 /// All flags that a lease can have.
 const LEASE_FLAGS: u8 = ACCEPTED | PROLONGABLE | HAS_CANDIDATE | OWN_EXPIRATION | LOGICAL;
-
-/// If the indexes of holder and candidate share one number: the position of the candidate's index
-/// in it, in bits.
-pub(crate) const PACKED_SHIFT: u32 = 3;
 
 /// Maximum number of nodes whose indexes all take one byte.
 const MAX_ONE_BYTE_NODES: usize = 127;
@@ -327,13 +325,14 @@ impl LeaseEncoder {
     }
 }
 
-/// Decodes a batch of either version.
+/// Decodes a batch of either version. What the bytes leave open is in [`Decoded::doubt`].
 pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let mut reader = Reader::new(bytes);
     let header = Header::read(&mut reader)?;
     let names = dictionary::read_names(&mut reader)?;
     let dictionary = dictionary::read_nodes(&mut reader, names)?;
     let leases = LeaseDecoder::new(header, &dictionary);
+    let leases_offset = reader.offset();
     let mut rows = Vec::new();
     reader = leases.read_section(reader, GroupKind::Table, &mut rows)?;
     // Ignite 3.0 writes version 1 without the section for zones.
@@ -342,6 +341,33 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
         reader = leases.read_section(reader, GroupKind::Zone, &mut rows)?;
     }
     reader.finish("end")?;
+    let ambiguous = if leases.packed {
+        doubts::find_ambiguous(&dictionary, &rows)
+    } else {
+        Vec::new()
+    };
+    let doubt = if let Some(&first) = ambiguous.first() {
+        let kind = DecodeErrorKind::Ambiguous {
+            leases: ambiguous.len(),
+            first,
+        };
+        Some(decode_error(leases_offset, "packed nodes", kind))
+    } else if !has_zones_section
+        && doubts::lacks_leases(
+            leases.header.minimum,
+            leases.header.common,
+            &dictionary,
+            &rows,
+        )
+    {
+        Some(decode_error(
+            bytes.len(),
+            "zone count",
+            DecodeErrorKind::MissingZones,
+        ))
+    } else {
+        None
+    };
     Ok(Decoded {
         format: match (leases.header.version, has_zones_section) {
             (1, false) => Format::CompactV1TablesOnly,
@@ -349,7 +375,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
             _ => Format::CompactV2,
         },
         has_zones_section,
-        ambiguous_leases: leases.count_ambiguous(&rows),
+        ambiguous_leases: ambiguous.len(),
+        doubt,
         batch: LeaseBatch::from_checked(leases.header.common, dictionary, rows),
     })
 }
@@ -578,34 +605,26 @@ impl LeaseDecoder {
             let candidate = reader.ranged("candidate index", 0..=self.names - 1)?;
             return Ok((holder as u32, Some(candidate as u32)));
         }
-        let max = (MAX_PACKED * MAX_PACKED - 1) as i64;
+        // A holder's index above 63 makes the number larger than its two fields of 3 bits.
+        let max = (MAX_PACKED * MAX_PACKED - 1) as i64 | (self.nodes - 1);
         let number = reader.ranged("packed nodes", 0..=max)?;
         let holder = number & (MAX_PACKED as i64 - 1);
         let candidate = number >> PACKED_SHIFT;
-        for (field, index, count) in [
-            ("holder index", holder, self.nodes),
-            ("candidate index", candidate, self.names),
-        ] {
-            if index >= count {
-                return Err(out_of_range(offset, field, index, 0..=count - 1));
-            }
+        if holder < self.nodes && candidate < self.names {
+            return Ok((holder as u32, Some(candidate as u32)));
         }
-        Ok((holder as u32, Some(candidate as u32)))
-    }
-
-    /// Number of leases whose packed number can be read as more than one pair of holder and
-    /// candidate.
-    fn count_ambiguous(&self, rows: &[Row]) -> usize {
-        let ambiguous = ambiguous_numbers(self.names as usize, self.nodes as usize);
-        if !self.packed || ambiguous == 0 {
-            return 0;
+        // Ignite can't read this number, but its writer can have made it from a large holder index.
+        if self.nodes > MAX_PACKED as i64
+            && let Some((holder, candidate)) =
+                readings(number as u32, self.names as usize, self.nodes as usize).next()
+        {
+            return Ok((holder, Some(candidate)));
         }
-        let is_ambiguous = |row: &&Row| {
-            let number = |candidate| row.holder() | candidate << PACKED_SHIFT;
-            let number = row.candidate().map(number);
-            number.is_some_and(|number| ambiguous >> number & 1 == 1)
-        };
-        rows.iter().filter(is_ambiguous).count()
+        Err(if holder >= self.nodes {
+            out_of_range(offset, "holder index", holder, 0..=self.nodes - 1)
+        } else {
+            out_of_range(offset, "candidate index", candidate, 0..=self.names - 1)
+        })
     }
 
     fn read_expiration(
@@ -630,20 +649,6 @@ impl LeaseDecoder {
 /// number of ids, so with more than 8 ids some of these numbers are ambiguous.
 pub(crate) fn is_packed(version: u8, names: usize, ids: usize) -> bool {
     names <= MAX_PACKED && (version == 1 || ids <= MAX_PACKED)
-}
-
-/// The numbers that stand for more than one pair of holder and candidate, as a set of bits. Only
-/// version 1 with more than 8 ids has such numbers.
-fn ambiguous_numbers(names: usize, nodes: usize) -> u64 {
-    let (mut used, mut ambiguous) = (0u64, 0u64);
-    for candidate in 0..names.min(MAX_PACKED) {
-        for holder in 0..nodes.min(MAX_PACKED * MAX_PACKED) {
-            let number = 1 << (holder | candidate << PACKED_SHIFT);
-            ambiguous |= used & number;
-            used |= number;
-        }
-    }
-    ambiguous
 }
 
 /// The fields before the dictionary.
@@ -776,15 +781,5 @@ mod tests {
                 assert!(usual > 500, "{nodes} nodes at {physical}: {usual}");
             }
         }
-    }
-
-    #[test]
-    fn numbers_are_ambiguous_from_the_ninth_id_on() {
-        assert_eq!(ambiguous_numbers(8, 8), 0);
-        // Holder 8 overflows into the candidate's bits. So the number 8 can mean the (holder,
-        // candidate) pairs (0, 1), (8, 0) and (8, 1).
-        assert_eq!(ambiguous_numbers(2, 9), 1 << 8);
-        assert_eq!(ambiguous_numbers(1, 20), 0);
-        assert_eq!(ambiguous_numbers(0, 0), 0);
     }
 }

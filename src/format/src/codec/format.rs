@@ -12,6 +12,10 @@ use crate::model::ids::{GroupId, NodeId, NodeName};
 /// has at most this many names and ids.
 pub const MAX_PACKED: usize = 8;
 
+/// If the indexes of holder and candidate share one number: the position of the candidate's index
+/// in it, in bits.
+pub(crate) const PACKED_SHIFT: u32 = 3;
+
 /// Whether `compact-v1` would pack holder indexes that don't fit their 3 bits.
 pub(crate) fn is_ambiguous_in_v1(names: usize, ids: usize) -> bool {
     names <= MAX_PACKED && ids > MAX_PACKED
@@ -38,8 +42,8 @@ pub(crate) fn is_ambiguous_in_v1(names: usize, ids: usize) -> bool {
 pub enum Format {
     /// One self-contained record per lease.
     Naive,
-    /// The oldest compact variant that can store the batch: see [`variant_for`](Self::variant_for).
-    /// Decoders report the variant, never this value.
+    /// The oldest format of a release of Ignite that can store the batch: `compact-v1`, with a
+    /// section for zones only if it needs one. Decoders report the variant, never this value.
     Compact,
     /// `compact-v1` without the section for zones, as Ignite 3.0 writes it.
     CompactV1TablesOnly,
@@ -76,8 +80,9 @@ impl Format {
     #[doc(hidden)]
     pub const COMPARED: [Self; 3] = [Self::Naive, Self::Compact, Self::Columnar];
 
-    /// The format that the bytes of a batch get. For [`Compact`](Self::Compact) it is the oldest
-    /// variant that can store the batch. Any other format is returned unchanged.
+    /// For [`Compact`](Self::Compact), the oldest variant that can store the batch. That can be
+    /// [`CompactV2`](Self::CompactV2), which no release of Ignite reads, so use this only for bytes
+    /// that are not meant for Ignite. Any other format is returned unchanged.
     pub fn variant_for(self, batch: &LeaseBatch) -> Self {
         if self != Self::Compact {
             return self;
@@ -151,9 +156,22 @@ pub struct Decoded {
     /// Whether the bytes have a section for zones, empty or not. `columnar` always has one.
     pub has_zones_section: bool,
     /// Number of leases whose holder and candidate can be read in more than one way. Only
-    /// `compact-v1` with more than 8 node ids under at most 8 names has such leases. They are
-    /// decoded as Ignite decodes them.
+    /// `compact-v1` with more than 8 node ids under at most 8 names has such leases, and only a
+    /// lenient decoder accepts them.
     pub ambiguous_leases: usize,
+    /// Why `batch` may differ from the leases that were written. This is the error that a strict
+    /// decoder returns for the same bytes, so only a lenient decoder sets it.
+    pub doubt: Option<DecodeError>,
+}
+
+impl Decoded {
+    /// Turns the [`doubt`](Self::doubt) of a lenient decoder into an error.
+    pub fn without_doubt(self) -> Result<Self, DecodeError> {
+        match self.doubt {
+            Some(doubt) => Err(doubt),
+            None => Ok(self),
+        }
+    }
 }
 
 /// Limits of a decoder.
@@ -290,6 +308,24 @@ pub enum DecodeErrorKind {
         /// Maximum number of leases.
         limit: usize,
     },
+    /// The bytes of some leases stand for more than one pair of holder and candidate.
+    #[error(
+        "{leases} lease(s) can be decoded in more than one way, the first of them {first}: \
+         compact-v1 was written with more than 8 node ids for at most 8 names"
+    )]
+    Ambiguous {
+        /// Number of such leases.
+        leases: usize,
+        /// The group of the first one.
+        first: GroupId,
+    },
+    /// A `compact-v1` batch ends after its tables, like one of Ignite 3.0, but its header or its
+    /// dictionary describes leases that it does not have.
+    #[error(
+        "the batch is cut off before its distribution zones: it lists nodes or expirations that \
+         none of its leases has"
+    )]
+    MissingZones,
     /// Any other error. The text says what was found and what was expected.
     #[error("{0}")]
     Invalid(String),
@@ -312,7 +348,7 @@ pub enum EncodeError {
     /// More than 8 node ids under at most 8 names, which `compact-v1` can't represent.
     #[error(
         "{ids} node ids under {names} node names: with at most 8 names, compact-v1 supports at most \
-         8 ids; use compact-v2"
+         8 ids; use compact-v2, which no release of Ignite reads"
     )]
     TooManyIdsForV1 {
         /// Number of names, at most 8.

@@ -12,6 +12,7 @@ pub mod columnar;
 mod compact;
 pub mod delta;
 mod dictionary;
+mod doubts;
 #[doc(hidden)]
 pub mod format;
 #[doc(hidden)]
@@ -42,12 +43,20 @@ use crate::codec::reader::{decode_error, invalid};
 use crate::model::batch::LeaseBatch;
 
 /// Encodes a batch.
+///
+/// # Errors
+/// If the format can't represent the batch. [`Format::Compact`] fails for a batch that needs
+/// `compact-v2`, because no release of Ignite could read the result.
 pub fn encode(format: Format, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> {
     let mut out = Vec::new();
     match format {
         Format::Naive => naive::encode(batch, &mut out)?,
         Format::Columnar => columnar::encode(batch, &mut out)?,
-        _ => compact::encode(batch, format.variant_for(batch), &mut out)?,
+        Format::Compact if batch.first_zone().is_none() => {
+            compact::encode(batch, Format::CompactV1TablesOnly, &mut out)?;
+        }
+        Format::Compact => compact::encode(batch, Format::CompactV1, &mut out)?,
+        variant => compact::encode(batch, variant, &mut out)?,
     }
     Ok(out)
 }
@@ -55,7 +64,8 @@ pub fn encode(format: Format, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError
 /// Decodes a batch in any format.
 ///
 /// # Errors
-/// If the bytes are not a valid batch. The error names the offset and the field:
+/// If the bytes are not a valid batch, or leave open which leases were written (see
+/// [`decode_lenient`]). The error names the offset and the field:
 ///
 /// ```
 /// let error = leasehold_format::decode(b"\x02\xef\xbe\x43").unwrap_err();
@@ -67,6 +77,23 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
 
 /// Like [`decode`], with other limits.
 pub fn decode_with(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, DecodeError> {
+    decode_any(bytes, limits)?.without_doubt()
+}
+
+/// Like [`decode_as`], or like [`decode`] without a `format`, but also accepts `compact-v1` bytes
+/// that leave open which leases were written. [`Decoded::doubt`] then says what is uncertain:
+///
+/// * With more than 8 node ids under at most 8 names, a lease with a candidate can have several
+///   readings. It gets the holder and the candidate that Ignite reads, which can be wrong.
+/// * A batch that is cut off before its distribution zones has only its tables.
+pub fn decode_lenient(format: Option<Format>, bytes: &[u8]) -> Result<Decoded, DecodeError> {
+    match format {
+        Some(format) => decode_expected(format, bytes),
+        None => decode_any(bytes, DecodeLimits::default()),
+    }
+}
+
+fn decode_any(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, DecodeError> {
     match detect_format(bytes) {
         Some(format) => decode_detected(format, bytes, limits),
         None if bytes.len() < 4 => {
@@ -86,6 +113,10 @@ pub fn decode_with(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, Decode
 /// section for zones as [`Format::CompactV1`], but not the other way round. Accepts each variant as
 /// [`Format::Compact`].
 pub fn decode_as(format: Format, bytes: &[u8]) -> Result<Decoded, DecodeError> {
+    decode_expected(format, bytes)?.without_doubt()
+}
+
+fn decode_expected(format: Format, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let mismatch = |found: &str| {
         Err(invalid(
             0,

@@ -173,6 +173,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
         format: Format::Naive,
         has_zones_section: false,
         ambiguous_leases: 0,
+        doubt: None,
     })
 }
 

@@ -2,14 +2,14 @@
 //!
 //! The header has the payload's format, its length and a checksum, so that damage is found before
 //! the payload is decoded. This also finds a `compact-v1` batch that is cut exactly before its
-//! section for zones, which is a valid batch without zones.
+//! section for zones, which can be a valid batch without zones.
 //!
 //! A `columnar` batch has such a header already and is stored without another one.
 
 use crate::codec::format::{DecodeError, DecodeLimits, Decoded, Format};
 pub use crate::codec::header::RecordFormatError;
 use crate::codec::header::{RECORD_MAGIC, checksum, verify_header};
-use crate::codec::{columnar, decode_as};
+use crate::codec::{columnar, decode_lenient};
 
 /// The first four bytes of a stored record. No format of a batch starts with them, so a record can
 /// be distinguished from a bare batch.
@@ -32,14 +32,19 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// Decodes the payload.
+    /// Decodes the payload, as [`decode_as`](crate::codec::decode_as) does.
     pub fn decode(&self) -> Result<Decoded, DecodeError> {
+        self.decode_lenient()?.without_doubt()
+    }
+
+    /// Decodes the payload, as [`decode_lenient`] does.
+    pub fn decode_lenient(&self) -> Result<Decoded, DecodeError> {
         match self.format {
             // `decode_record` has verified the checksum.
             Format::Columnar => {
                 columnar::decode_verified(self.payload, DecodeLimits::default().max_leases)
             }
-            format => decode_as(format, self.payload),
+            format => decode_lenient(Some(format), self.payload),
         }
     }
 }
@@ -64,7 +69,8 @@ pub fn is_record(bytes: &[u8]) -> bool {
 /// saves this time with [`Format::variant_for`].
 pub fn encode_record(format: Format, payload: &[u8]) -> Result<Vec<u8>, RecordFormatError> {
     if format == Format::Compact {
-        let decoded = decode_as(format, payload).map_err(|_| RecordFormatError::NotARecord)?;
+        let decoded =
+            decode_lenient(Some(format), payload).map_err(|_| RecordFormatError::NotARecord)?;
         return encode_record(decoded.format, payload);
     }
     if format == Format::Columnar {

@@ -6,9 +6,9 @@
 //! and no other decoder reads them. [`LayoutStep`] describes each step.
 
 use crate::codec::compact::{
-    self, ACCEPTED, GAP, HAS_CANDIDATE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
+    self, ACCEPTED, GAP, HAS_CANDIDATE, Header, LOGICAL, OWN_EXPIRATION, PROLONGABLE,
 };
-use crate::codec::format::{DecodeError, EncodeError, Format};
+use crate::codec::format::{DecodeError, EncodeError, Format, PACKED_SHIFT};
 use crate::codec::reader::{Reader, invalid, put};
 use crate::codec::{mutf8, naive};
 use crate::model::batch::LeaseBatch;
@@ -135,8 +135,8 @@ impl LayoutSteps {
 /// If `compact` can't store the batch, or it is too large for `naive`.
 pub fn encode(steps: LayoutSteps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> {
     naive::checked_size(batch)?;
-    crate::codec::encode(Format::Compact, batch)?;
     let variant = Format::Compact.variant_for(batch);
+    crate::codec::encode(variant, batch)?;
     let version = if variant == Format::CompactV2 { 2 } else { 1 };
     let used = batch.used_entries().in_dictionary_order();
     let dictionary = used.build_dictionary();

@@ -37,11 +37,15 @@ fn assert_reads_back(layout: LayoutSteps, batch: &LeaseBatch) {
     );
 }
 
+fn encode_any_variant(batch: &LeaseBatch) -> Result<Vec<u8>, leasehold_format::EncodeError> {
+    encode(Format::Compact.variant_for(batch), batch)
+}
+
 fn assert_ends_are_naive_and_compact(batch: &LeaseBatch) {
     if let Ok(naive) = encode(Format::Naive, batch) {
         assert!(steps::encode(LayoutSteps::NONE, batch).unwrap() == naive);
     }
-    assert!(steps::encode(LayoutSteps::ALL, batch) == encode(Format::Compact, batch));
+    assert!(steps::encode(LayoutSteps::ALL, batch) == encode_any_variant(batch));
 }
 
 fn sizes_after_each_step(batch: &LeaseBatch) -> [usize; 11] {
@@ -100,7 +104,7 @@ fn compact_has_the_same_bytes_for_all_lengths_of_numbers() {
                 };
                 let batch = shape.generate();
                 assert_ends_are_naive_and_compact(&batch);
-                let bytes = encode(Format::Compact, &batch).unwrap();
+                let bytes = encode_any_variant(&batch).unwrap();
                 assert!(decode(&bytes).unwrap().batch == batch, "{shape:?}");
             }
         }
@@ -111,7 +115,7 @@ fn compact_has_the_same_bytes_for_all_lengths_of_numbers() {
 fn vectors_are_read_back_from_any_set_of_steps() {
     for vector in vectors() {
         let batch = LeaseBatch::from_leases(&vector.leases).unwrap();
-        if encode(Format::Compact, &batch).is_err() {
+        if encode_any_variant(&batch).is_err() {
             assert!(steps::encode(LayoutSteps::NONE, &batch).is_err());
             continue;
         }
@@ -155,8 +159,16 @@ fn compact_is_the_oldest_variant_that_can_store_a_batch() {
         else {
             continue;
         };
-        let bytes = encode(Format::Compact, &batch).unwrap();
-        assert_eq!(bytes, encode(oldest, &batch).unwrap(), "{}", vector.name);
+        assert_eq!(Format::Compact.variant_for(&batch), oldest);
+        let bytes = encode(oldest, &batch).unwrap();
+        // No release of Ignite reads version 2, so a caller must ask for it by its name.
+        let for_ignite = Some(&bytes).filter(|_| oldest != Format::CompactV2);
+        assert_eq!(
+            encode(Format::Compact, &batch).ok().as_ref(),
+            for_ignite,
+            "{}",
+            vector.name
+        );
         let decoded = leasehold_format::codec::decode_as(Format::Compact, &bytes).unwrap();
         assert_eq!(decoded.format, oldest);
         found.insert(oldest);
@@ -169,8 +181,8 @@ proptest! {
 
     #[test]
     fn any_batch_is_read_back_from_any_set_of_steps(batch in any_batch(), bits in any::<u16>()) {
-        assert_eq!(steps::encode(LayoutSteps::ALL, &batch), encode(Format::Compact, &batch));
-        if encode(Format::Compact, &batch).is_ok() {
+        assert_eq!(steps::encode(LayoutSteps::ALL, &batch), encode_any_variant(&batch));
+        if encode_any_variant(&batch).is_ok() {
             assert_ends_are_naive_and_compact(&batch);
             assert_reads_back(subset(bits), &batch);
         }

@@ -124,7 +124,14 @@ fn ambiguous_v1_leases_are_counted() {
             continue;
         };
         compared += 1;
-        let decoded = codec::decode(&bytes).unwrap();
+        let decoded = codec::decode_lenient(None, &bytes).unwrap();
+        let doubt = decoded.doubt.as_ref();
+        assert_eq!(codec::decode(&bytes).err().as_ref(), doubt);
+        assert_eq!(
+            codec::decode_as(Format::Compact, &bytes).err().as_ref(),
+            doubt
+        );
+        assert!(doubt.unwrap().to_string().contains("more than one way"));
         let read: Vec<_> = decoded.batch.owned_leases().collect();
         let expected = sorted(vector.leases);
         assert_eq!(read.len(), expected.len());
@@ -144,6 +151,40 @@ fn ambiguous_v1_leases_are_counted() {
         );
     }
     assert_eq!(compared, 2);
+}
+
+#[test]
+fn batch_that_is_cut_off_is_refused_unless_a_writer_makes_the_same_bytes() {
+    let mut cuts_before_zones = 0;
+    for vector in vectors()
+        .into_iter()
+        .filter(|vector| vector.leases.len() <= 50)
+    {
+        let Ok(batch) = LeaseBatch::from_leases(&vector.leases) else {
+            continue;
+        };
+        for format in Format::ALL {
+            let Ok(bytes) = codec::encode(format, &batch) else {
+                continue;
+            };
+            for length in 0..bytes.len() {
+                let cut = &bytes[..length];
+                let Ok(decoded) = codec::decode(cut) else {
+                    cuts_before_zones += usize::from(codec::decode_lenient(None, cut).is_ok());
+                    continue;
+                };
+                // Only the order of the dictionary and a tie of expirations are left to the writer.
+                let whole = codec::encode(Format::CompactV1TablesOnly, &decoded.batch).unwrap();
+                assert_eq!(
+                    (format, whole.len()),
+                    (Format::CompactV1, length),
+                    "{}",
+                    vector.name
+                );
+            }
+        }
+    }
+    assert!(cuts_before_zones > 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use leasehold_format::codec::delta::{DeltaError, DeltaLog};
 use leasehold_format::codec::record::{RecordFormatError, decode_record};
-use leasehold_format::codec::{Decoded, Format};
+use leasehold_format::codec::{DecodeError, Decoded, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseChange;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -34,6 +34,9 @@ pub struct StoredState {
     pub snapshot_format: Option<Format>,
     /// Size of the last stored snapshot or delta, bytes.
     pub record_bytes: u64,
+    /// Why the leases may differ from those that were written. Only a snapshot that was imported
+    /// from Ignite can have such a doubt.
+    pub doubt: Option<DecodeError>,
 }
 
 impl StoredState {
@@ -71,6 +74,7 @@ impl StoredState {
             delta_log: DeltaLog::new(snapshot.mod_revision, decoded.batch),
             snapshot_format: Some(decoded.format),
             record_bytes: snapshot.value.len() as u64,
+            doubt: decoded.doubt,
         })
     }
 
@@ -120,7 +124,8 @@ impl StoredState {
     }
 }
 
-/// Decodes the batch of a snapshot.
+/// Decodes the batch of a snapshot. An imported batch stays readable even if its bytes leave a
+/// doubt.
 ///
 /// # Errors
 /// If the value is not valid.
@@ -133,7 +138,7 @@ pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
         _ => RecordError::invalid("batch", revision, error),
     })?;
     record
-        .decode()
+        .decode_lenient()
         .map_err(|error| RecordError::unsupported("batch", revision, error))
 }
 

@@ -79,8 +79,8 @@ pub struct Budgets {
 }
 
 /// In the model `ignite-3`, the time from the crash of the store's leader until the surviving nodes
-/// must serve again. `None` in the other model, with a single driver, or if the leases would expire
-/// during the election of the next leader.
+/// must serve again. `None` in the other model, with fewer than three voters, or if the leases
+/// would expire during the election of the next leader.
 pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
     let timings = &scenario.timings;
     let network = &scenario.network;
@@ -95,7 +95,7 @@ pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
         + ROUNDING;
     let left = timings.lease_interval - timings.renewal_interval() + timings.max_skew;
     let can_prolong = budget + scenario.clocks.max_offset <= left;
-    (scenario.world_rules().store_runs_on_nodes && scenario.cluster.drivers > 1 && can_prolong)
+    (scenario.world_rules().store_runs_on_nodes && scenario.can_replace_driver() && can_prolong)
         .then_some(budget)
 }
 

@@ -66,7 +66,14 @@ impl Cluster {
         self.unanswered_commands.remove(&id);
         let commands = &mut self.progress.commands;
         if let Some(index) = commands.iter().position(|command| command.id == id) {
-            let operation = &self.ctx.scenario.operations[commands.remove(index).operation];
+            let index = commands.remove(index).operation;
+            let operation = &self.ctx.scenario.operations[index];
+            let outcome = match &answer {
+                // A command that a fault interrupts has been tested, whatever came of it.
+                Ok(_) | Err(AdminError::OutcomeUnknown(_)) => Ok(()),
+                Err(error) => Err(format!("the cluster refused it: {error}")),
+            };
+            self.outcomes.record(index, outcome);
             self.progress_changes += 1;
             if let Err(error) = &answer {
                 let reason = format!("{operation}: {error}");

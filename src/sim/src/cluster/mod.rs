@@ -21,6 +21,7 @@
 //! * `connections`: the connections over which drivers send leases to nodes;
 //! * `leaders`: which replica leads each group, as in Ignite;
 //! * `voters`: the nodes that run the store and the drivers, as in Ignite;
+//! * [`outcomes`]: which operations of the scenario have really happened;
 //! * `clients`: requests to the leaseholders;
 //! * [`serving`] and [`outages`]: what the nodes really serve, and the outages that follow from it.
 //!
@@ -57,6 +58,7 @@ mod mistakes;
 pub(crate) mod network;
 pub mod operations;
 pub mod outages;
+pub mod outcomes;
 mod packets;
 pub mod process;
 pub(crate) mod queue;
@@ -100,6 +102,7 @@ use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::leaders::Leaders;
 use crate::cluster::network::{MessageCounts, Network};
+use crate::cluster::outcomes::Outcomes;
 use crate::cluster::process::{
     Mailbox, NodeProcess, ProcessClock, SimulatedDriver, StoreProcess, node_index,
 };
@@ -154,6 +157,7 @@ pub struct Cluster {
     longest_lease: Duration,
     leaders: Leaders,
     voters: Voters,
+    outcomes: Outcomes,
     /// Draws the ids of the commands that the simulated operator sends.
     command_ids: SplitMix64,
     /// For each command that has no answer yet, the index of the driver to which it was sent.
@@ -263,6 +267,7 @@ impl Cluster {
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
             voters: Voters::new(scenario, &names),
+            outcomes: Outcomes::default(),
             names,
             nodes,
             drivers,
@@ -654,8 +659,14 @@ impl Cluster {
 
     /// In Ignite, the store is a Raft group, and nodes hold back client requests while that group
     /// has no leader. This starts or ends that wait on all nodes, and returns whether it did
-    /// either. In the model `leasehold`, nodes never wait for the store.
+    /// either. It also stalls the store for as long as that has no majority. In the model
+    /// `leasehold`, nodes never wait for the store.
     fn update_wait_for_store(&mut self) -> bool {
+        let is_majority_lost = self.is_store_majority_lost();
+        self.voters.has_lost_majority |= is_majority_lost;
+        if self.store.mailbox.hold(is_majority_lost) {
+            self.pause(Process::Store, Duration::ZERO);
+        }
         let must_wait = self.voters.is_leader_away(&self.drivers);
         let has_changed = self
             .nodes
@@ -1036,6 +1047,17 @@ impl Cluster {
     /// The processes of the drivers, with the faults that were injected into them.
     pub(crate) fn drivers(&self) -> &[SimulatedDriver] {
         &self.drivers
+    }
+
+    /// Whether the store runs on the nodes, and lacks a majority of its voters now.
+    pub(crate) fn is_store_majority_lost(&self) -> bool {
+        self.voters
+            .is_majority_lost(&self.ctx.scenario, &self.nodes, &self.network)
+    }
+
+    /// Whether the store has lacked a majority of its voters at any time of the run.
+    pub(crate) fn has_lost_store_majority(&self) -> bool {
+        self.voters.has_lost_majority
     }
 
     /// The index of the node that a driver runs on, if it runs on one.

@@ -452,6 +452,17 @@ impl Network {
         }
     }
 
+    /// Whether two processes can't exchange messages, because none gets through in one direction.
+    pub(crate) fn is_severed(&self, one: Process, other: Process) -> bool {
+        let mut faults = self.faults_on(one, other).chain(self.faults_on(other, one));
+        faults.any(|fault| {
+            matches!(
+                fault.kind,
+                FaultKind::Cut | FaultKind::Clog | FaultKind::Lose(100..)
+            )
+        })
+    }
+
     fn faults_on(&self, from: Process, to: Process) -> impl Iterator<Item = &LinkFault> {
         let affects = move |fault: &&LinkFault| fault.from.covers(from) && fault.to.covers(to);
         self.faults.iter().filter(affects)

@@ -517,10 +517,10 @@ impl Cluster {
         let lost = self
             .draw_permanent_crash(members.len(), 3)
             .map(|drawn| members[drawn]);
-        // If the cluster's only driver runs on the node that was drawn to crash for good, the node
-        // is spared, because the cluster could not recover without a driver.
-        let lost =
-            lost.filter(|node| self.drivers.len() > 1 || self.voters.driver_on(*node).is_none());
+        // A store with fewer than three voters needs all of them. If such a voter was drawn to
+        // crash for good, it is spared, because the cluster could not recover without it.
+        let can_lose_voter = self.ctx.scenario.can_replace_driver();
+        let lost = lost.filter(|node| can_lose_voter || self.voters.driver_on(*node).is_none());
         for index in members {
             let node = &mut self.nodes[index];
             node.silent_until = ClusterTime::ZERO;
@@ -633,15 +633,19 @@ impl Cluster {
     /// Refuses an operation that was requested over HTTP if it is invalid, or if it would have no
     /// effect in the cluster's current state.
     fn check_operation(&self, operation: &Operation) -> Result<(), AdminError> {
-        let conflict = |reason: String| Err(AdminError::Conflict(reason));
         let valid = operation
             .validate(&self.names)
             .and_then(|()| operation.validate_for_real_store());
         valid.map_err(|error| AdminError::Invalid(error.to_string()))?;
-        let action = operation.action;
         if let Err(error) = self.ctx.first_scenario.check_effect(operation, &self.names) {
-            return conflict(error.to_string());
+            return Err(AdminError::Conflict(error.to_string()));
         }
+        self.check_target(operation).map_err(AdminError::Conflict)
+    }
+
+    /// Fails with the reason if the process that an operation acts on is not in a state for it.
+    pub(super) fn check_target(&self, operation: &Operation) -> Result<(), String> {
+        let action = operation.action;
         let driver = self
             .select_driver(operation)
             .and_then(|index| self.drivers.get(index));
@@ -650,9 +654,7 @@ impl Cluster {
             _ => driver.running.is_some(),
         };
         if action.targets_driver() && !driver.is_some_and(is_ready) {
-            return conflict(format!(
-                "`{operation}` finds no such driver running: see `drivers` in /v1/status"
-            ));
+            return Err(format!("`{operation}` finds no such driver running"));
         }
         let name = operation
             .node
@@ -662,11 +664,11 @@ impl Cluster {
         let must_be_up = action != Action::StartNode;
         match node {
             Some(node) if !self.is_member(node.index) => {
-                conflict(format!("{} was removed: add it first", node.name))
+                Err(format!("{} was removed: add it first", node.name))
             }
             Some(node) if node.id().is_some() != must_be_up => {
                 let state = if must_be_up { "down" } else { "up" };
-                conflict(format!("{} is already {state}", node.name))
+                Err(format!("{} is already {state}", node.name))
             }
             _ => Ok(()),
         }

@@ -14,7 +14,8 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::command::AdminCommand;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_scenario::{
-    DistrustedNode, NextRun, Operation, Progress, RequestedOperation, SentCommand, Trigger,
+    CrashPoint, DistrustedNode, NextRun, Operation, Progress, RequestedOperation, SentCommand,
+    Trigger,
 };
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
@@ -22,6 +23,7 @@ use rand::rngs::ChaCha8Rng;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::operations::Effect;
+use crate::cluster::outcomes::MissedOperation;
 
 impl Cluster {
     /// Schedules the upcoming operations and the scenario's `heal`, at the start of a run. If an
@@ -74,6 +76,11 @@ impl Cluster {
                 .every
                 .is_none_or(|every| next.position < (operation.at + every).floor_micros())
         })
+    }
+
+    /// The operations of the scenario that have not happened in this run.
+    pub(crate) fn missed_operations(&self) -> Vec<MissedOperation> {
+        self.outcomes.missed(&self.ctx.scenario.operations)
     }
 
     /// An operation can wait for an event such as a takeover (`on` in the scenario). This schedules
@@ -141,7 +148,19 @@ impl Cluster {
         }
         self.progress.executed += 1;
         self.progress_changes += 1;
+        let target = self.check_target(&operation);
+        let waiting_driver = self.select_driver(&operation).filter(|_| {
+            operation
+                .point
+                .is_some_and(|point| point != CrashPoint::Now)
+        });
         let effect = self.run_operation(&operation);
+        match (&effect, waiting_driver) {
+            // The answer of the driver decides whether a command has happened.
+            (Effect::Command(_), _) => {}
+            (_, Some(driver)) => self.outcomes.wait_for_crash(driver, index),
+            _ => self.outcomes.record(index, target),
+        }
         self.progress
             .ends
             .retain(|_, end| end.is_none_or(|end| end > position));
@@ -154,8 +173,13 @@ impl Cluster {
                 self.progress.ends.insert(index, None);
             }
             Effect::Crashed(node) => self.keep_down(node),
-            Effect::Command(None) => {}
+            Effect::Command(None) => {
+                self.outcomes
+                    .record(index, Err("it had nothing to change".to_owned()));
+            }
             Effect::Command(Some(change)) => {
+                self.outcomes
+                    .record(index, Err("no driver has answered it".to_owned()));
                 let command = SentCommand {
                     operation: index,
                     id: self.command_ids.next(),

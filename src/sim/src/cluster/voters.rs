@@ -2,13 +2,15 @@
 //!
 //! In Ignite, the store is a Raft group on some of the nodes, its *voters*, and the driver on the
 //! store's leader is the active one. A driver therefore crashes and pauses with its node, and the
-//! store has no leader until another driver takes over. In the model `leasehold`, the drivers are
+//! store has no leader until another driver takes over. Without a majority of its voters, the
+//! store answers no request. In the model `leasehold`, the drivers are
 //! separate processes, and there are no voters.
 
 use leasehold_metastorage::store::Revision;
-use leasehold_scenario::{ProcessNames, Scenario};
+use leasehold_scenario::{Process, ProcessNames, Scenario, StoreMajority};
 
-use crate::cluster::process::SimulatedDriver;
+use crate::cluster::network::Network;
+use crate::cluster::process::{NodeProcess, SimulatedDriver};
 
 /// In Ignite, the store is a Raft group on some of the nodes, its *voters*, and each of them also
 /// runs a driver. This records which node each driver runs on, and which of these nodes is the
@@ -19,6 +21,8 @@ pub(super) struct Voters {
     hosts: Vec<usize>,
     /// The driver with the newest epoch. Its node counts as the leader of the store.
     leader: Option<ElectedDriver>,
+    /// Whether the store has been without a majority at any time of the run.
+    pub has_lost_majority: bool,
 }
 
 /// A driver that has become active. The epoch must stay the first field, so that the derived
@@ -41,6 +45,7 @@ impl Voters {
                 .filter_map(|name| names.node(name).ok())
                 .collect(),
             leader: None,
+            has_lost_majority: false,
         }
     }
 
@@ -63,6 +68,39 @@ impl Voters {
             index: driver,
             incarnation,
         }));
+    }
+
+    /// Whether no voter reaches a majority of the voters. A voter is lost if its node is down or
+    /// paused, or if the node or its driver is cut off from the store.
+    pub(crate) fn is_majority_lost(
+        &self,
+        scenario: &Scenario,
+        nodes: &[NodeProcess],
+        network: &Network,
+    ) -> bool {
+        // A forecast of `plan` can move the drivers away from the voters, and then stalls the store
+        // itself, by the same rule.
+        if self.hosts.is_empty() || scenario.chosen_driver_hosts.is_some() {
+            return false;
+        }
+        let working = self.hosts.iter().enumerate().filter(|&(driver, &host)| {
+            nodes[host].id().is_some()
+                && !nodes[host].is_paused()
+                && !network.is_severed(Process::Node(host), Process::Store)
+                && !network.is_severed(Process::Driver(driver), Process::Store)
+        });
+        let working = working.map(|(_, host)| Process::Node(*host));
+        let voters = self.hosts.len();
+        working.clone().all(|leader| {
+            let is_reached =
+                |voter: &Process| *voter == leader || !network.is_severed(leader, *voter);
+            let lost = voters - working.clone().filter(is_reached).count();
+            let majority =
+                scenario
+                    .world_rules()
+                    .store_majority(voters as u32, voters as u32, lost);
+            majority == StoreMajority::Lost
+        })
     }
 
     /// Whether the store has no working leader: the leader's node has stopped or is paused, and no

@@ -64,7 +64,9 @@ impl BatchSizes {
         // error makes this function return `None`.
         let payload = match format {
             Format::Naive if leases.first_zone().is_none() => codec::naive_size(leases),
-            format => codec::encode(format, leases).ok()?.len(),
+            format => codec::encode(format.variant_for(leases), leases)
+                .ok()?
+                .len(),
         };
         let mut ages = Vec::new();
         if format.is_compact() {

@@ -17,7 +17,6 @@ use serde::Serialize;
 
 use crate::SimulationError;
 use crate::check::Budgets;
-use crate::plan::rules::ForecastRules;
 use crate::plan::trial::{EndedOutage, EndedOutages, Trial};
 
 /// The duration of a fault that is meant to last forever, such as the stop of a node. It is longer
@@ -356,7 +355,7 @@ impl Experiment {
         // simulator does not model the voting among replicas, and lets a remaining replica serve.
         // So correct its result here: such a partition has an outage for at least as long as the
         // fault lasts.
-        if ForecastRules::of(trial.scenario.model).needs_group_majority {
+        if trial.scenario.world_rules().needs_group_majority {
             for group in trial.state.catalog.groups().filter(is_stranded) {
                 match self.duration {
                     None => _ = lost.insert(group),

@@ -12,10 +12,6 @@ pub struct ForecastRules {
     /// cluster. A simulation uses the medians of these times, so a forecast also tries both ends
     /// of their [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
     pub has_random_timers: bool,
-    /// Whether a partition can only be served while a majority of its voting replicas is up. The
-    /// simulator ignores this rule, so the forecast itself adds an outage for each partition that
-    /// loses its majority.
-    pub needs_group_majority: bool,
     /// Whether the driver writes size records and heartbeats in addition to the batches. If not,
     /// the storage forecast counts only the batches.
     pub stores_size_records: bool,
@@ -38,7 +34,6 @@ impl ForecastRules {
         match model {
             Model::Leasehold => Self {
                 has_random_timers: false,
-                needs_group_majority: false,
                 stores_size_records: true,
                 has_partition_limit: true,
                 caveat: None,
@@ -46,7 +41,6 @@ impl ForecastRules {
             },
             Model::Ignite3 => Self {
                 has_random_timers: true,
-                needs_group_majority: true,
                 stores_size_records: false,
                 has_partition_limit: false,
                 caveat: Some(

@@ -206,7 +206,7 @@ impl Trial {
         let assignment = self.state.catalog.assignment(group);
         let is_up = |name: &NodeName| !down.contains(name);
         assignment.has_voter(is_up)
-            && !(ForecastRules::of(self.scenario.model).needs_group_majority
+            && !(self.scenario.world_rules().needs_group_majority
                 && assignment.has_only_minority(is_up))
     }
 

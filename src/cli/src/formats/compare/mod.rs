@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList, compared_codecs};
-use leasehold_compare::overview::Overview;
+use leasehold_compare::overview::{COMPACT_V2_NOTE, Overview};
 use leasehold_compare::subject::Subject;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::breakdown::BatchProfile;
@@ -44,6 +44,7 @@ use crate::formats::compare::sweep::Point;
 use crate::formats::compare::ticket::TICKET;
 use crate::formats::compare::times::{print_results, print_warnings, with_progress};
 use crate::formats::compare::unused::Unused;
+use crate::input::check_doubt;
 use crate::live::progress_bar;
 use crate::output::{CommandError, StatusLineGuard, print, print_json, print_message, warn};
 use crate::output_file;
@@ -101,6 +102,10 @@ pub(crate) struct Compare {
     /// Let --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "html")]
     force: bool,
+    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
+    /// be wrong
+    #[arg(long, hide_short_help = true, requires = "file")]
+    lenient: bool,
 }
 
 /// The settings that the estimate of the bytes per day depends on. The report of `--all` lists
@@ -162,7 +167,7 @@ impl Compare {
         if !points.is_empty() && self.single_batch_flag().is_none() {
             return self.sweep(given, &points);
         }
-        let (subject, basis) = self.subject.load(given, None)?;
+        let (subject, basis) = self.load_subject(given, None)?;
         // Say on standard error that the start times of some leases are assumed. The other text
         // reports say that in their title.
         if subject.assumed_starts().is_some() && (self.exchange || !self.is_text()) {
@@ -300,6 +305,21 @@ impl Compare {
         Ok(())
     }
 
+    /// Loads the batch, and says what its figures would otherwise hide.
+    fn load_subject(
+        &self,
+        given: &UserSettings,
+        point: Option<Point>,
+    ) -> Result<(Subject, Basis), CommandError> {
+        let (subject, basis) = self.subject.load(given, point)?;
+        check_doubt(subject.name(), subject.doubt(), self.lenient)?;
+        // A report in text has this note below its table.
+        if !self.is_text() && Format::Compact.variant_for(subject.batch()) == Format::CompactV2 {
+            warn(COMPACT_V2_NOTE);
+        }
+        Ok((subject, basis))
+    }
+
     /// Measures one batch after the other, so that only one is in memory.
     fn sweep(&self, given: &UserSettings, points: &[Point]) -> Result<(), CommandError> {
         let bar = progress_bar("{msg} {wide_bar} {percent:>3} %");
@@ -313,7 +333,7 @@ impl Compare {
             // Draw the new message at once. The bar limits how often it redraws, and with a large
             // batch the next update is seconds away.
             bar.force_draw();
-            let (subject, _) = self.subject.load(given, Some(point))?;
+            let (subject, _) = self.load_subject(given, Some(point))?;
             let batch = subject.batch();
             let on_progress = &mut |done| bar.set_position((done * 100.0) as u64);
             results.add(

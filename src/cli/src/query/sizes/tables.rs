@@ -3,15 +3,21 @@
 use std::io::{self, Write};
 
 use leasehold_daemon::server::api::table_sizes::{BatchPart, TableSizes};
+use leasehold_format::codec::Format;
 
 use crate::output::{Table, against_naive, bytes, count, counted};
 
 /// Writes the headline, and a table of the parts of the batch with their sum.
 pub(super) fn write_text(out: &mut impl Write, sizes: &TableSizes) -> io::Result<()> {
     let batch = sizes.batch;
+    // `compact` stands for the variants that Ignite reads.
+    let format = match sizes.variant.parse() {
+        Ok(Format::CompactV2) => Format::CompactV2,
+        _ => Format::Compact,
+    };
     writeln!(
         out,
-        "The batch of revision {} takes {} as compact: {}\n",
+        "The batch of revision {} takes {} as {format}: {}\n",
         sizes.revision,
         bytes(batch.compact_bytes as f64),
         against_naive(batch.compact_bytes, batch.naive_bytes)

@@ -202,9 +202,14 @@ pub(super) fn write_result(
     let ranges_per_day =
         summary.naive_bytes_per_day.unwrap_or(0.0) / summary.naive_bytes.max(1) as f64;
     let dash = || "-".to_owned();
+    let latest_in = |format: Format| *latest?.bytes.get(format.name())?;
     let mut rows = Vec::new();
-    for (format, &figures) in summary.formats.iter() {
-        let latest = latest.and_then(|latest| *latest.bytes.get(format.name())?);
+    for (mut format, &figures) in summary.formats.iter() {
+        let needs_version_2 = latest_in(format).is_none() && latest_in(Format::CompactV2).is_some();
+        if format == Format::Compact && needs_version_2 {
+            format = Format::CompactV2;
+        }
+        let latest = latest_in(format);
         rows.push(FormatRow {
             name: format.name(),
             latest: latest.map_or_else(dash, size),

@@ -32,6 +32,9 @@ pub const MAX_ROWS: usize = 10_000;
 /// The response header with the revision at which the returned batch was stored.
 const REVISION_HEADER: HeaderName = HeaderName::from_static("leasehold-revision");
 
+/// The response header that says why the leases of an imported batch can be wrong.
+const DOUBT_HEADER: HeaderName = HeaderName::from_static("leasehold-doubt");
+
 /// Memory for a decoded batch, bytes per lease.
 pub(crate) const BYTES_PER_ROW: usize = 64;
 
@@ -199,16 +202,15 @@ fn read_batch(
     }
     let state = records::read(store, at)?.ok_or_else(not_found)?;
     let batch = state.delta_log.batch();
-    let BatchEncoding::Format(format) = encoding else {
-        return Ok(lines_response(state.revision, batch.clone()));
+    let response = if let BatchEncoding::Format(format) = encoding {
+        let bytes = codec::encode(format, batch)
+            .map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+        binary_response(state.revision, bytes)
+    } else {
+        lines_response(state.revision, batch.clone())
     };
-    match codec::encode(format, batch) {
-        Ok(bytes) => Ok(binary_response(state.revision, bytes)),
-        Err(error) => Err(ApiError::new(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            error.to_string(),
-        )),
-    }
+    let doubt = state.doubt.map(|doubt| [(DOUBT_HEADER, doubt.to_string())]);
+    Ok((doubt, response).into_response())
 }
 
 /// Reads the snapshot or delta that was written last, up to the revision `at`, without decoding it.

@@ -48,5 +48,10 @@ pub fn write_leases(out: &mut dyn Write, listing: &Leases) -> io::Result<()> {
         "{{\"revision\":{revision},\"time\":{time},\"leases\":["
     )?;
     lease_entries::write_elements(out, &listing.leases)?;
-    out.write_all(b"\n]}\n")
+    out.write_all(b"\n]")?;
+    if let Some(doubt) = &listing.doubt {
+        out.write_all(b",\"doubt\":")?;
+        serde_json::to_writer(&mut *out, doubt)?;
+    }
+    out.write_all(b"}\n")
 }

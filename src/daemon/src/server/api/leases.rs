@@ -14,13 +14,13 @@ use leasehold_format::model::lease::{Lease, LeaseState};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::tracker::{Primary, primary, route};
 use leasehold_metadata::catalog::node_names::check_node;
-use leasehold_metadata::records::{self, ReadError};
+use leasehold_metadata::records::{self, ReadError, StoredState};
 use leasehold_metastorage::store::{Metastorage, Revision};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::server::api::batches::BYTES_PER_ROW;
+use crate::server::api::paging::{Cursor, Moment, decoding_bytes};
 use crate::server::api::query::StoreQuery;
 use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
 use crate::server::app::App;
@@ -30,8 +30,8 @@ use crate::view::View;
 const DEFAULT_PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 10_000;
 
-/// The regular expression for a group id in `/openapi.json`.
-const GROUP_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}/[0-9]{1,9}$";
+/// The regular expression for the parameter `after` in `/openapi.json`.
+const CURSOR_PATTERN: &str = "^(table|zone)/-?[0-9]{1,9}/[0-9]{1,9}(@[0-9]{1,19}@[0-9]{1,15})?$";
 
 /// The longest time for which `GET /v1/primary` waits for a leaseholder. It is shorter than the
 /// server's time-out for all requests.
@@ -41,10 +41,11 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeasesQuery {
-    /// Returns the leases after this partition.
+    /// The value of `next` from the previous page, or a partition after which a new listing
+    /// begins. 404 if the store no longer has the revision of the previous page.
     #[serde(default, with = "optional_text")]
-    #[schemars(with = "String", extend("pattern" = GROUP_PATTERN, "examples" = ["table/7/3"]))]
-    pub after: Option<GroupId>,
+    #[schemars(with = "String", extend("pattern" = CURSOR_PATTERN, "examples" = ["table/7/3"]))]
+    pub after: Option<Cursor<GroupId>>,
     /// Number of leases per page, at most 10,000.
     #[schemars(extend("default" = DEFAULT_PAGE_SIZE))]
     pub limit: Option<NonZeroUsize>,
@@ -67,15 +68,32 @@ impl StoreQuery for LeasesQuery {
 
     fn answer(&self, store: &dyn Metastorage) -> Result<Leases, ApiError> {
         let at = self.revision.map(NonZero::get);
-        let state = records::read(store, at)?;
-        let time = store_time(store, at)?;
-        match (state, at) {
-            (Some(state), _) => Ok(page(state.batch(), state.revision, time, self)),
-            (None, None) => Ok(page(&LeaseBatch::default(), 0, time, self)),
-            (None, Some(at)) => Err(ApiError::not_found(format!(
-                "no batch is stored at or before revision {at}"
-            ))),
+        if let Some(moment) = self.moment() {
+            return Ok(page(&moment.stored_leases(store)?, moment, self));
         }
+        let state = match (records::read(store, at)?, at) {
+            (Some(state), _) => state,
+            (None, None) => StoredState::default(),
+            (None, Some(at)) => {
+                let why = format!("no batch is stored at or before revision {at}");
+                return Err(ApiError::not_found(why));
+            }
+        };
+        let moment = Moment {
+            revision: state.revision,
+            time: store_time(store, at)?,
+        };
+        Ok(Leases {
+            doubt: state.doubt.as_ref().map(ToString::to_string),
+            ..page(state.batch(), moment, self)
+        })
+    }
+}
+
+impl LeasesQuery {
+    /// The moment of the first page, if the query continues a listing of the current leases.
+    fn moment(&self) -> Option<Moment> {
+        self.after?.moment.filter(|_| self.revision.is_none())
     }
 }
 
@@ -85,17 +103,26 @@ pub(crate) async fn list(
     Query(mut query): Query<LeasesQuery>,
 ) -> Result<Response, ApiError> {
     query.limit = query.limit.min(NonZeroUsize::new(MAX_PAGE_SIZE));
-    if query.revision.is_none() {
-        let read = move |view: &View| check_holder(view, &query, current_page(view, &query));
+    if query.revision.is_none() && query.moment().is_none() {
+        let read = move |view: &View| {
+            let (moment, batch) = Moment::current(view);
+            check_holder(
+                view,
+                &query,
+                page_with_changes(view, &batch, moment, &query),
+            )
+        };
         return app.respond_json(read).await;
     }
-    // Decodes all leases.
-    let bytes = BYTES_PER_ROW * app.view.leases().map_or(0, |update| update.batch.len());
     let respond = move |view: &View| {
-        let page = query.answer(&**view.store())?;
+        let page = match query.moment() {
+            Some(moment) => page_with_changes(view, &moment.leases(view)?, moment, &query),
+            None => query.answer(&**view.store())?,
+        };
         Ok(Json(check_holder(view, &query, page)?).into_response())
     };
-    app.respond_large(bytes, Box::new(respond)).await
+    app.respond_large(decoding_bytes(&app.view), Box::new(respond))
+        .await
 }
 
 /// Returns `page`, or 404 if the query's `holder` is not the name of a node. A name that has leases
@@ -109,32 +136,38 @@ fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases
     Ok(page)
 }
 
-fn current_page(view: &View, query: &LeasesQuery) -> Leases {
-    let time = view.status().cluster_time();
-    let Some(update) = view.leases() else {
-        return page(&LeaseBatch::default(), 0, time, query);
-    };
-    let mut page = page(&update.batch, update.revision, time, query);
+/// A page in which each lease has the revision of its last change. The view knows only the latest
+/// change, so a lease that has changed again since `moment` gets none.
+fn page_with_changes(
+    view: &View,
+    batch: &LeaseBatch,
+    moment: Moment,
+    query: &LeasesQuery,
+) -> Leases {
+    let mut page = page(batch, moment, query);
     let changed = view.change_revisions(page.leases.iter().map(|entry| entry.lease.group));
     for (entry, changed) in page.leases.iter_mut().zip(changed) {
-        entry.changed = Some(changed);
+        entry.changed = (changed <= moment.revision).then_some(changed);
     }
     page
 }
 
-fn page(batch: &LeaseBatch, revision: Revision, time: ClusterTime, query: &LeasesQuery) -> Leases {
+fn page(batch: &LeaseBatch, moment: Moment, query: &LeasesQuery) -> Leases {
     let limit = query.limit.map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
+    let Moment { revision, time } = moment;
     let mut page = Leases {
         revision,
         time: time.millis(),
         leases: Vec::new(),
         next: None,
+        doubt: None,
     };
-    let rows = query.after.map_or(batch.rows().iter(), |after| {
+    let after = query.after.map(|cursor| cursor.id);
+    let rows = after.map_or(batch.rows().iter(), |after| {
         batch.rows().iter_from_group(after)
     });
     let mut rows = rows
-        .skip_while(|row| Some(row.group()) == query.after)
+        .skip_while(|row| Some(row.group()) == after)
         .filter(|row| {
             let (_, holder) = batch.dictionary().node(row.holder());
             let requested = query.holder.as_deref();
@@ -149,7 +182,10 @@ fn page(batch: &LeaseBatch, revision: Revision, time: ClusterTime, query: &Lease
         });
     }
     if rows.next().is_some() {
-        page.next = page.leases.last().map(|entry| entry.lease.group);
+        page.next = page.leases.last().map(|entry| Cursor {
+            id: entry.lease.group,
+            moment: Some(moment),
+        });
     }
     page
 }
@@ -169,8 +205,7 @@ pub(crate) async fn get_lease(
 ) -> Result<Response, ApiError> {
     let update = app.view.leases();
     if let revision @ Some(_) = parameters.revision.map(NonZero::get) {
-        // Decodes all leases.
-        let bytes = BYTES_PER_ROW * update.map_or(0, |update| update.batch.len());
+        let bytes = decoding_bytes(&app.view);
         let read = move |view: &View| LeaseQuery { group, revision }.answer(&**view.store());
         let respond = move |view: &View| Ok(Json(read(view)?).into_response());
         return app.respond_large(bytes, Box::new(respond)).await;
@@ -213,12 +248,16 @@ impl StoreQuery for LeaseQuery {
     fn answer(&self, store: &dyn Metastorage) -> Result<LeaseDetails, ApiError> {
         let group = self.group;
         let at = self.revision;
-        let lease = records::read(store, at)?.and_then(|state| state.lease(group));
-        let (revision, lease) = lease.ok_or(ApiError::not_found(match at {
+        let state = records::read(store, at)?.unwrap_or_default();
+        let doubt = state.doubt.as_ref().map(ToString::to_string);
+        let (revision, lease) = state.lease(group).ok_or(ApiError::not_found(match at {
             None => format!("{group} has no lease"),
             Some(at) => format!("{group} had no lease at revision {at}"),
         }))?;
-        Ok(LeaseDetails::new(revision, store_time(store, at)?, lease))
+        Ok(LeaseDetails {
+            doubt,
+            ..LeaseDetails::new(revision, store_time(store, at)?, lease)
+        })
     }
 }
 

@@ -11,6 +11,7 @@ pub mod leases;
 pub(super) mod load;
 pub(super) mod operations;
 pub mod outages;
+pub mod paging;
 pub mod query;
 pub mod sizes;
 pub(super) mod status;
@@ -159,10 +160,15 @@ pub struct Leases {
     /// Leases, ordered by group id.
     #[serde(serialize_with = "lease_entries::serialize")]
     pub leases: Vec<LeaseEntry>,
-    /// The value of `after` for the next page. Null on the last page.
+    /// The value of `after` for the next page, which then shows the same revision. Null on the
+    /// last page.
     #[serde(with = "optional_text")]
     #[schemars(with = "Option<String>")]
-    pub next: Option<GroupId>,
+    pub next: Option<paging::Cursor<GroupId>>,
+    /// Why the leases of this revision can be wrong. Present only for a batch that was imported
+    /// from Ignite although its bytes leave a holder open, or are cut off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
 }
 
 /// `GET /v1/leases/{kind}/{object}/{partition}`
@@ -182,6 +188,10 @@ pub struct LeaseDetails {
     pub changed: Option<u64>,
     /// The lease.
     pub lease: Lease,
+    /// Why the leases of this revision can be wrong. Present only for a batch that was imported
+    /// from Ignite although its bytes leave a holder open, or are cut off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
 }
 
 impl LeaseDetails {
@@ -195,6 +205,7 @@ impl LeaseDetails {
             valid: state.is_valid(),
             changed: None,
             lease,
+            doubt: None,
         }
     }
 }
@@ -217,7 +228,8 @@ pub struct Tables {
     pub nodes: Vec<NodeName>,
     /// Tables and distribution zones, ordered by id.
     pub tables: Vec<TableEntry>,
-    /// The value of `after` for the next page. Null on the last page.
+    /// The value of `after` for the next page, which then shows the same revision. Null on the
+    /// last page.
     pub next: Option<String>,
 }
 
@@ -282,17 +294,11 @@ impl Formats {
             Format::Naive => Some(codec::naive_size(batch) as u64),
             _ => Some(codec::encode(format, batch).ok()?.len() as u64),
         };
-        let sizes = Format::ALL.map(|format| (format.name().to_owned(), size(format)));
-        let mut bytes = BTreeMap::from(sizes);
-        let compact = bytes.get(Format::Compact.variant_for(batch).name());
-        bytes.insert(
-            Format::Compact.name().to_owned(),
-            compact.copied().flatten(),
-        );
+        let sizes = Format::NAMED.map(|format| (format.name().to_owned(), size(format)));
         Self {
             revision,
             leases: batch.len() as u64,
-            bytes,
+            bytes: BTreeMap::from(sizes),
             entropy: codec::breakdown::estimate_size(batch),
         }
     }

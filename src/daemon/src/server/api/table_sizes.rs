@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use leasehold_format::codec::breakdown::analyze_sizes;
+use leasehold_format::codec::breakdown::analyze_decoded;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::codec::{self, Format, naive_size};
 use leasehold_format::model::ids::ObjectId;
@@ -39,6 +39,9 @@ pub struct TableSizesQuery {
 pub struct TableSizes {
     /// The revision that stored the batch.
     pub revision: Revision,
+    /// The variant of the compact format that the sizes refer to, such as `compact-v1`. No release
+    /// of Ignite reads `compact-v2`.
+    pub variant: String,
     /// The whole batch.
     pub batch: BatchPart,
     /// The header of the batch, with the numbers of tables and distribution zones.
@@ -107,8 +110,10 @@ impl StoreQuery for TableSizesQuery {
             None => ApiError::not_found("the cluster has stored no batch yet"),
         })?;
         let compact = read_as_compact(store, self.revision, &state)?;
-        let breakdown =
-            analyze_sizes(None, &compact).map_err(|error| ApiError::internal(error.to_string()))?;
+        // A doubt about the holders of an imported batch does not affect its sizes.
+        let breakdown = codec::decode_lenient(None, &compact)
+            .and_then(|decoded| analyze_decoded(decoded, &compact))
+            .map_err(|error| ApiError::internal(error.to_string()))?;
         let mut tables = Vec::new();
         for (table, size) in breakdown.objects() {
             let size = BatchPart {
@@ -150,6 +155,7 @@ impl StoreQuery for TableSizesQuery {
         }
         Ok(TableSizes {
             revision: state.revision,
+            variant: breakdown.decoded.format.name().to_owned(),
             batch,
             header,
             dictionary,
@@ -175,7 +181,8 @@ fn read_as_compact(
     {
         return Ok(record.payload.to_vec());
     }
-    codec::encode(Format::Compact, &state.batch().clone().normalized())
+    let batch = state.batch().clone().normalized();
+    codec::encode(Format::Compact.variant_for(&batch), &batch)
         .map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
 }
 

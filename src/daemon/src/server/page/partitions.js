@@ -67,13 +67,22 @@ async function load() {
   const starts = [0];
   /** @type {Uint16Array[]} */
   const pages = [];
-  let [nodes, next, total, revision] = [/** @type {string[]} */ ([]), '', 0, Infinity];
+  let [nodes, next, total, revision] = [/** @type {string[]} */ ([]), '', 0, 0];
   do {
-    const page = await getJson(`v1/tables${next && `?after=${next}`}`);
+    // All pages show the revision of the first one. If the store compacts it meanwhile, the load begins again.
+    const page = await getJson(`v1/tables${next && `?after=${next}`}`).catch((error) => {
+      if (next) isStale = true;
+      throw error;
+    });
     // A proxy that drops the query would return the first page forever.
-    if (page.next === next) break;
+    if (next && page.next?.split('@')[0] === next.split('@')[0]) break;
+    // The holders are indexes into the nodes of their own page.
+    if (next && JSON.stringify(page.nodes) !== JSON.stringify(nodes)) {
+      isStale = true;
+      return;
+    }
     nodes = page.nodes;
-    revision = Math.min(revision, page.revision);
+    revision = page.revision;
     for (const { kind, id, holders } of page.tables) {
       tables.push({ kind, id });
       pages.push(Uint16Array.from(holders, (/** @type {number | null} */ it) => it ?? NO_HOLDER));

@@ -35,6 +35,7 @@ pub(crate) fn decode_verified(bytes: &[u8], max_leases: usize) -> Result<Decoded
         format: Format::Columnar,
         has_zones_section: true,
         ambiguous_leases: 0,
+        doubt: None,
     })
 }
 

@@ -94,7 +94,11 @@ impl SizeSample {
             // `compact` has a byte for each missing partition, so a single lease can take hundreds
             // of megabytes.
             Format::Compact if count_gaps(batch) as u64 > MAX_GROUPS => None,
-            _ => Some(codec::encode(format, &whole).ok()?.len() as u64),
+            _ => Some(
+                codec::encode(format.variant_for(&whole), &whole)
+                    .ok()?
+                    .len() as u64,
+            ),
         };
         Self {
             bytes: ByFormat::from_fn(size),
@@ -162,7 +166,7 @@ mod tests {
         let formats = estimator.estimate(batch, changed);
         for format in [Format::Compact, Format::Columnar] {
             let figures = formats[format];
-            let real = codec::encode(format, &batch.clone().normalized())
+            let real = codec::encode(format.variant_for(batch), &batch.clone().normalized())
                 .unwrap()
                 .len();
             let error = figures.bytes.unwrap() as f64 / real as f64 - 1.0;

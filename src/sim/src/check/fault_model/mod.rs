@@ -297,9 +297,12 @@ impl FaultModel {
         }
         self.may_faults_have_changed |= match event {
             // Some faults end without an event, and a clock can slowly drift beyond the maximum
-            // skew. Only this periodic event reveals such changes.
+            // skew. Only this periodic event reveals such changes. The store can be down without
+            // any fault, after the planned stop of a voter. See the test
+            // `store_of_ignite_stops_however_it_loses_its_majority`.
             Event::SafeTime => {
                 self.has_faults
+                    || self.faults.is_store_down
                     || self.faults.has_old_release
                     || self.scale.is_some_and(Scale::is_shrinking)
                     || !self.budgets.can_renew

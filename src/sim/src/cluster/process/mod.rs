@@ -34,13 +34,22 @@ pub(crate) struct Mailbox {
     /// When the pause ends. It stays `Some` beyond that time, until the process has handled all
     /// waiting events, so that no new event overtakes them.
     paused_until: Option<ClusterTime>,
+    /// Whether the process is paused until further notice, whatever `paused_until` says.
+    is_held: bool,
     /// Events that arrived during the pause, in order.
     waiting: VecDeque<Event>,
 }
 
 impl Mailbox {
     pub(crate) fn is_paused(&self) -> bool {
-        self.paused_until.is_some()
+        self.paused_until.is_some() || self.is_held
+    }
+
+    /// Begins or ends a pause whose end is not known in advance. Returns whether this call has
+    /// ended it. The caller must then add a [`pause`](Self::pause) of no length, so that the
+    /// waiting events are handled first.
+    pub(crate) fn hold(&mut self, is_held: bool) -> bool {
+        std::mem::replace(&mut self.is_held, is_held) && !is_held
     }
 
     /// Pauses the process until the time `until`. A pause that already lasts longer is not
@@ -65,7 +74,7 @@ impl Mailbox {
     /// oldest first. When none is left, the call returns `None`, and the process no longer counts
     /// as paused. During the pause, the result is always `None`.
     pub(crate) fn resume(&mut self, now: ClusterTime) -> Option<Event> {
-        if self.paused_until.is_none_or(|until| until > now) {
+        if self.is_held || self.paused_until.is_none_or(|until| until > now) {
             return None;
         }
         let event = self.waiting.pop_front();
