@@ -61,7 +61,8 @@ jobs:
       - name: Install Rust
         run: rustup default "$RUST_VERSION"
       - uses: Swatinem/rust-cache@v2
-      - run: cargo test --locked --no-fail-fast
+      # Most tests of the whole program start a driver and nodes without tokens, which works only on Linux.
+      - run: cargo test --locked --no-fail-fast --workspace --exclude leasehold
 
   # .ci/run makes these checks too, but it reports them last.
   targets:

@@ -13,8 +13,8 @@ use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::setting::Key;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::config::{Origin, Settings};
-use leasehold_metadata::records::LEASE_PREFIX;
 use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::{self, LEASE_PREFIX};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, key_named, load_scenario, scenario_of_entries};
 use leasehold_sim::plan::rules::ForecastRules;
@@ -26,6 +26,7 @@ use crate::live;
 use crate::output::{
     CommandError, Context, counted, first_names, print_message, warn, wrapped_list, wrapped_text,
 };
+use crate::query::records::warn_of_doubt;
 use crate::query::{Client, Source, connect_or_open};
 
 /// The settings that `check` and `plan` list at the end of their reports.
@@ -149,6 +150,9 @@ impl Basis {
     /// the caller must install its own.
     pub(crate) fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
         let stored = load_scenario(&*store)?;
+        if let Ok(Some(state)) = records::read(&*store, None) {
+            warn_of_doubt(state.doubt.map(|doubt| doubt.to_string()).as_deref());
+        }
         drop(store);
         live::forget_temporary_files();
         Self::of_stored(stored, name)
