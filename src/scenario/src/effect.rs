@@ -78,7 +78,7 @@ impl Scenario {
             | Action::WrongStore
             | Action::RecreateCluster
             | Action::CorruptPackets
-                if self.world_rules().nodes_watch_store =>
+                if self.rules().nodes_watch_store =>
             {
                 OWN_MODEL
             }
@@ -88,7 +88,7 @@ impl Scenario {
                 let highest = lower.iter().take(valid).next_back().unwrap_or(&100);
                 &format!("a percentage with which the timings are valid, such as {highest}")
             }
-            Action::LeaveNode if !self.world_rules().nodes_watch_store => {
+            Action::LeaveNode if !self.rules().nodes_watch_store => {
                 "the membership service of --model ignite-3: use `partition` instead"
             }
             Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
@@ -101,8 +101,7 @@ impl Scenario {
                 "a link between a driver and a node"
             }
             Action::LagWatch | Action::CutWatch
-                if target.kind() == ProcessSelector::Nodes
-                    && !self.world_rules().nodes_watch_store =>
+                if target.kind() == ProcessSelector::Nodes && !self.rules().nodes_watch_store =>
             {
                 "a target that watches the store, as nodes do only in --model ignite-3: use `cut` or `slow-link` instead"
             }

@@ -168,7 +168,7 @@ impl Swarm {
     /// Makes the detection time at least as long as the longest network delay, because connections
     /// would otherwise time out without any fault. Only a setting that the swarm draws is adjusted.
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
-        let do_nodes_watch = scenario.world_rules().nodes_watch_store;
+        let do_nodes_watch = scenario.rules().nodes_watch_store;
         let network = &mut scenario.network;
         let detection = &mut scenario.failures.detection;
         match (self.draws("detection"), self.draws("network-delay")) {

@@ -51,8 +51,7 @@ impl Tolerances {
         let node_heartbeat = scenario.cluster_settings().connection_heartbeat();
         let message = scenario.network.max_delay;
         let request = scenario.network.max_request();
-        if scenario.world_rules().nodes_watch_store || 2 * request > tick || 4 * message > detection
-        {
+        if scenario.rules().nodes_watch_store || 2 * request > tick || 4 * message > detection {
             return Self::default();
         }
         let drift = (2 * lease.times(scenario.clocks.drift_ppm) / 1_000_000).floor_micros();

@@ -6,9 +6,6 @@ use serde::Serialize;
 /// The behaviour in which the surroundings of the drivers differ between the models.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WorldRules {
-    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run
-    /// the code of `leasehold node`, and get their leases in packets from the drivers.
-    pub nodes_watch_store: bool,
     /// Whether any replica can become the leader of a partition's replicas, even before the
     /// failure of the previous leader is detected. Otherwise the first replica that is up becomes
     /// the leader.
@@ -27,13 +24,11 @@ impl WorldRules {
     pub const fn of(model: Model) -> Self {
         match model {
             Model::Leasehold => Self {
-                nodes_watch_store: false,
                 elects_any_replica: false,
                 store_runs_on_nodes: false,
                 needs_group_majority: false,
             },
             Model::Ignite3 => Self {
-                nodes_watch_store: true,
                 elects_any_replica: true,
                 store_runs_on_nodes: true,
                 needs_group_majority: true,

@@ -462,7 +462,7 @@ impl StateMachine for SimulatedCluster {
                 .unserved_requests()
                 .saturating_sub(unserved.get()),
         );
-        if !self.cluster.scenario().world_rules().nodes_watch_store {
+        if !self.cluster.scenario().rules().nodes_watch_store {
             view.set_exchange(
                 self.cluster.exchange_peers(),
                 self.cluster.exchange_counts(),

@@ -501,7 +501,7 @@ pub fn first_renewal(scenario: &Scenario) -> Duration {
     let timings = &scenario.timings;
     // If nodes connect to the driver, it considers a node to be up only after five messages: two
     // for the handshake, a request for the time, the reply to it, and a heartbeat.
-    let messages = 5 * u32::from(!scenario.world_rules().nodes_watch_store);
+    let messages = 5 * u32::from(!scenario.rules().nodes_watch_store);
     let active_after = (3 * scenario.network.max_request() + messages * scenario.network.max_delay)
         .floor_millis()
         + MILLISECOND;

@@ -606,7 +606,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         | ClusterEvent::TimedRequests(..)
         | ClusterEvent::NewGeneration => return None,
         ClusterEvent::Topology(index, topology)
-            if !cluster.scenario().world_rules().nodes_watch_store =>
+            if !cluster.scenario().rules().nodes_watch_store =>
         {
             let names: Vec<_> = topology.nodes().map(|node| node.name).collect();
             Entry::at(

@@ -95,7 +95,7 @@ fn default_time(scenario: &Scenario) -> Duration {
             // In the model of Ignite, a node that stops just before this renewal causes the
             // shortest possible outage. To avoid that best case, the operation comes just after the
             // renewal.
-            if scenario.world_rules().nodes_watch_store {
+            if scenario.rules().nodes_watch_store {
                 renewal + MILLISECOND
             } else {
                 renewal

@@ -38,6 +38,9 @@ pub enum Model {
 /// The behaviour in which the drivers of the models differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
+    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run
+    /// the code of `leasehold node`, and get their leases in packets from the drivers.
+    pub nodes_watch_store: bool,
     /// A holder answers at once only while more than the maximum skew is left on its lease. Later
     /// requests wait for the renewal, which counts as not served.
     pub stops_serving_early: bool,
@@ -84,6 +87,7 @@ pub struct Rules {
 
 impl Rules {
     const LEASEHOLD: Self = Self {
+        nodes_watch_store: false,
         stops_serving_early: false,
         writes_only_at_ticks: false,
         prolongs_within_skew: false,
@@ -100,6 +104,7 @@ impl Rules {
     };
 
     const IGNITE_3: Self = Self {
+        nodes_watch_store: true,
         stops_serving_early: true,
         writes_only_at_ticks: true,
         prolongs_within_skew: true,

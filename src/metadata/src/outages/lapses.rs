@@ -85,13 +85,18 @@ impl Lapse {
     }
 
     /// Whether to wait before recording this lapse, because the holder's next report may still be
-    /// on its way. That report would show that it has served until the lease ended.
+    /// on its way. That report would show that it has served until the lease ended. If the nodes
+    /// watch the store, it can also show a renewal for which the driver has had no reply.
     pub(super) fn awaits_report(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         let node = evidence.node(self.holder.id);
         let is_recent = |time: ClusterTime| now < time + node.report_interval + MAX_REPORT_INTERVAL;
-        (node.is_up || node.is_leaving)
-            && self.last_sign_of_life(evidence).is_some_and(is_recent)
-            && self.concerns_holder(evidence, now)
+        let last_report = if self.concerns_holder(evidence, now) {
+            self.last_sign_of_life(evidence)
+        } else {
+            node.reported_at
+                .filter(|time| evidence.rules.nodes_watch_store && *time < self.at)
+        };
+        (node.is_up || node.is_leaving) && last_report.is_some_and(is_recent)
     }
 
     /// Estimates when the holder stopped serving. For a holder that has failed, that is before its

@@ -149,7 +149,6 @@ impl Budgets {
         let failures = &scenario.failures;
         let network = &scenario.network;
         let rules = scenario.rules();
-        let world = scenario.world_rules();
 
         let lease = timings.lease_interval;
         let tick = timings.tick;
@@ -176,7 +175,7 @@ impl Budgets {
             .max(1);
         let preparation = 2 * tick + catch_up + write;
         let mut membership = Duration::ZERO;
-        if world.nodes_watch_store {
+        if rules.nodes_watch_store {
             // In the model `ignite-3`, the replicas must first elect a leader, and a second round
             // is needed if the offer has gone to another replica. A started node must also join the
             // cluster first.
@@ -236,7 +235,7 @@ impl Budgets {
         // tick. See the scenario `renewal-not-sent`.
         let replacement =
             takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
-        let report = if world.nodes_watch_store {
+        let report = if rules.nodes_watch_store {
             report_interval(scenario)
         } else {
             heartbeat
@@ -259,7 +258,7 @@ impl Budgets {
             observation: report + clocks + request + 2 * message + timings.safe_time + ROUNDING,
             slow_recovery: recovery + timeouts + lost_offer,
             can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
-                && (message <= detection || world.nodes_watch_store),
+                && (message <= detection || rules.nodes_watch_store),
             can_renew_in_takeover: !rules.store_elects_driver && replacement <= left_at_renewal,
             is_latency_steady: scenario.cluster.drivers == 1
                 || jitter + tick + timings.heartbeat < takeover,

@@ -116,7 +116,7 @@ impl MessageLog {
                 // rightly apply a late request to a newer lease of the same holder. While any
                 // process uses such a version, the request is therefore logged without a start.
                 let may_lose_start =
-                    !cluster.scenario().world_rules().nodes_watch_store && has_old_release;
+                    !cluster.scenario().rules().nodes_watch_store && has_old_release;
                 let start = if may_lose_start { None } else { stop.start };
                 self.stops.insert((stop.group, stop.holder, start));
             }

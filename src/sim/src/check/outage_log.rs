@@ -322,7 +322,7 @@ impl OutageLogCheck {
         };
         let is_within_skew =
             !record.outage.at_least && recorded.to <= recorded.from + fault_model.timings.max_skew;
-        let is_before_next_report = cluster.scenario().world_rules().nodes_watch_store
+        let is_before_next_report = cluster.scenario().rules().nodes_watch_store
             && self.unanswered_write_at + self.shortest_lease >= recorded.from
             && recorded.to
                 <= recorded.from + fault_model.budgets.observation + fault_model.timings.tick;
@@ -415,6 +415,37 @@ impl OutageLogCheck {
         Ok(())
     }
 
+    /// The times in which a sampled partition was really not served, oldest first.
+    fn real_outages(
+        &self,
+        cluster: &Cluster,
+        group: GroupId,
+    ) -> impl DoubleEndedIterator<Item = Period> {
+        let now = cluster.now();
+        // The simulator only notices expirations from time to time, so a driver can store a short
+        // outage before the simulator has seen it. See the scenario `outage-between-two-samples`.
+        let present = cluster
+            .serving()
+            .unserved_since(group)
+            .or_else(|| cluster.serving().expired_since_update(group, now))
+            .map(|from| Period { from, to: now });
+        let past = self.periods.get(&group).into_iter().flatten().copied();
+        past.chain(present)
+    }
+
+    /// When an outage has really started. That can be long before the recorded start, if an earlier
+    /// driver has not noticed the outage. See the scenario `restart-that-the-first-driver-missed`.
+    fn real_start(&self, cluster: &Cluster, record: &OutageRecord) -> ClusterTime {
+        let recorded = Period::of(record, cluster.now());
+        record
+            .groups
+            .iter()
+            .flat_map(|group| self.real_outages(cluster, group))
+            .filter(|period| period.is_near(recorded, Duration::ZERO))
+            .map(|period| period.from)
+            .fold(recorded.from, ClusterTime::min)
+    }
+
     /// Checks that an outage is not blamed on lost writes or on a restart that did not happen.
     /// Either cause would make an operator search for a failure in vain, so a driver that is not
     /// sure must record the cause `unknown`.
@@ -428,12 +459,12 @@ impl OutageLogCheck {
         // Normally the node must have restarted shortly before the outage or later. But if the
         // cluster's clocks can fall behind the simulator's clock, the recorded start of the outage
         // can't be compared with the time of the restart, so a restart at any time is accepted.
-        let earliest_restart = if self.cluster_time_may_lag {
-            ClusterTime::ZERO
-        } else {
-            outage.from - fault_model.budgets.recovery
-        };
         let has_restarted = |name: &NodeName| {
+            let earliest_restart = if self.cluster_time_may_lag {
+                ClusterTime::ZERO
+            } else {
+                self.real_start(cluster, record) - fault_model.budgets.recovery
+            };
             let node = cluster.node(name);
             node.is_some_and(|node| node.restarted_at >= Some(earliest_restart))
         };
@@ -509,17 +540,8 @@ impl OutageLogCheck {
                 has_all_groups = false;
                 continue;
             }
-            // The simulator only notices expirations from time to time, so a driver can store a
-            // short outage before the simulator has seen it. See the scenario
-            // `outage-between-two-samples`.
-            let present = cluster
-                .serving()
-                .unserved_since(group)
-                .or_else(|| cluster.serving().expired_since_update(group, now))
-                .map(|from| Period { from, to: now });
-            let past = self.periods.get(&group).into_iter().flatten().copied();
-            let mut near = past
-                .chain(present)
+            let mut near = self
+                .real_outages(cluster, group)
                 .filter(|period| period.is_near(recorded, distance));
             let Some(first) = near.next() else {
                 // The partition was served during the whole recorded outage. That is a violation,

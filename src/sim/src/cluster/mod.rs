@@ -273,7 +273,7 @@ impl Cluster {
             drivers,
             connections: Connections::default(),
             clients: Clients::new(scenario.seed, started_at, salt),
-            leaders: if scenario.world_rules().nodes_watch_store {
+            leaders: if scenario.rules().nodes_watch_store {
                 Leaders::of_holders(&catalog, leases)
             } else {
                 Leaders::default()
@@ -329,7 +329,7 @@ impl Cluster {
             self.step_connected_node(index, |_, _| {});
         }
         self.ctx.schedule(now, Event::SafeTime);
-        if self.ctx.scenario.world_rules().nodes_watch_store {
+        if self.ctx.scenario.rules().nodes_watch_store {
             self.ctx.schedule(now, Event::NodeReports);
         }
         self.clients.schedule_requests(&mut self.ctx);
@@ -932,7 +932,7 @@ impl Cluster {
     pub(crate) fn topology(&self) -> &Topology {
         let driver = self
             .main_driver()
-            .filter(|_| !self.ctx.scenario.world_rules().nodes_watch_store);
+            .filter(|_| !self.ctx.scenario.rules().nodes_watch_store);
         driver.map_or(&self.topology, Driver::topology)
     }
 
@@ -962,7 +962,7 @@ impl Cluster {
             |other| self.network.is_cut(process, other) || self.network.is_cut(other, process);
         match process {
             Process::Node(_) => {
-                let watches_store = self.scenario().world_rules().nodes_watch_store;
+                let watches_store = self.scenario().rules().nodes_watch_store;
                 is_cut(Process::Driver(self.writing_driver))
                     || (watches_store && is_cut(Process::Store))
             }

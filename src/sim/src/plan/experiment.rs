@@ -453,7 +453,7 @@ impl Experiment {
         // Nodes that don't watch the store send heartbeats to the driver. Because a heartbeat can
         // be late, the driver considers such a node down only after the detection time plus one
         // heartbeat interval.
-        let late = u32::from(!scenario.world_rules().nodes_watch_store)
+        let late = u32::from(!scenario.rules().nodes_watch_store)
             * scenario.cluster_settings().connection_heartbeat();
         let replaced = scenario
             .failures

@@ -113,7 +113,7 @@ impl Margin {
         let left = scenario.margin(until_expiration);
         // Unless the nodes watch the store themselves, a renewal needs a second message: the store
         // replies to the driver, and the driver then sends the leases to the nodes.
-        let forwarding = u32::from(!scenario.world_rules().nodes_watch_store) * network.max_delay;
+        let forwarding = u32::from(!scenario.rules().nodes_watch_store) * network.max_delay;
         let terms = [
             (Term::RenewalPoint, due),
             (Term::Tick, trial.renewal_interval() - due),

@@ -514,7 +514,7 @@ fn choose_holders<'a>(
     let mut holders = GroupMap::<&NodeName>::new();
     let mut shares = BTreeMap::<&NodeName, usize>::new();
     let is_even = scenario.balance.by == BalancePolicy::Count;
-    let is_hashed = !scenario.world_rules().nodes_watch_store;
+    let is_hashed = !scenario.rules().nodes_watch_store;
     // If the driver balances the number of leases per node, go through the partitions twice. The
     // second pass knows how many leases each node got in the first, and reassigns leases as the
     // driver's balancing would.

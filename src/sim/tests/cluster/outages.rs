@@ -133,6 +133,25 @@ fn holder_that_never_receives_its_accepted_leases_is_stalled() {
     assert_eq!((score.recorded, score.spurious), (20, 0));
 }
 
+/// The replies of the store are so late that the leases expire as far as the driver knows. But the
+/// nodes watch the store, and have got each renewal in time.
+#[test]
+fn late_reply_to_a_renewal_is_no_outage_if_the_nodes_watch_the_store() {
+    let scenario = "duration = '1m'
+        cluster = { tables = 4, drivers = 2 }
+        model = 'ignite-3'
+        store-timeout = '3750ms'
+        [[operation]]
+        at = '31551ms'
+        do = 'slow-link'
+        from = 'store'
+        to = 'active'
+        for = '11s'
+        delay = '3610ms'";
+    let run = run_scenario(scenario);
+    assert_eq!(run.result.measures.recorded_outages, []);
+}
+
 #[test]
 fn faults_of_nodes_and_store_have_their_cause_and_duration() {
     let cases = [

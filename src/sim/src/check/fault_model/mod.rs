@@ -702,7 +702,7 @@ impl FaultModel {
         // In the model `ignite-3`, such interruptions are also possible while the driver is
         // `Blocked`, for example because it gets no replies from the store in time. The store can
         // still execute that driver's renewals, and the nodes read them directly from the store.
-        let do_nodes_watch = cluster.first_scenario().world_rules().nodes_watch_store;
+        let do_nodes_watch = cluster.first_scenario().rules().nodes_watch_store;
         let health = self.faults.driver(self.active).health;
         let is_driver_unreliable = health == Unreliable || (health == Blocked && do_nodes_watch);
         let is_cut_off = |_, node: &NodeFaults| node.link(self.active) != Working;

@@ -167,7 +167,7 @@ impl NodeProcess {
             timer_at: ClusterTime::ZERO,
             mailbox: Mailbox::default(),
             waits_for_store: false,
-            uses_push: !scenario.world_rules().nodes_watch_store,
+            uses_push: !scenario.rules().nodes_watch_store,
             report_interval: report_interval(scenario),
             restart: None,
             early_stop: scenario.rules().early_stop(&scenario.timings),
