@@ -91,7 +91,8 @@ pub struct RunResult {
     /// The checks that this run had to skip, for example because no driver was working when the
     /// run ended. The report lists them, so that the user does not think they have passed.
     pub omissions: Vec<Omission>,
-    /// The operations that have not happened in this run, including random ones.
+    /// The operations that have not happened in this run, or too late to show their effect. Random
+    /// ones are included.
     pub missed_operations: Vec<MissedOperation>,
     /// The outages, renewal margins, writes and other metrics of the run.
     pub measures: RunMetrics,
@@ -352,7 +353,7 @@ pub struct CampaignSummary {
     pub partition_time: PartitionTime,
     /// The checks that some runs could not make, each with the number of these runs.
     pub omissions: BTreeMap<Omission, u64>,
-    /// The operations that have happened in none of the runs, with the reasons of the lowest seed.
+    /// The operations that all runs have missed, with the reasons of the lowest seed.
     pub missed_operations: Vec<MissedOperation>,
     /// The metrics of all runs together. They list the individual outages only if there is a
     /// single run.

@@ -423,6 +423,7 @@ impl Simulation {
                 ..Transaction::default()
             })?
             .revision;
+        self.cluster.on_keys_lost();
         for observer in observers.iter_mut() {
             observer.on_writes_lost(&self.cluster, &*self.store);
             observer.on_values_lost(&self.cluster, &*self.store, &keys);

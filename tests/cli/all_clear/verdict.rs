@@ -35,7 +35,9 @@ fn longest_outage_s(report: &Value) -> u64 {
 #[test]
 fn operation_that_never_happens_fails_the_check() {
     let crash = "{ at = '20s', do = 'crash-node', node = 'node1' }";
+    let deletion = "{ at = '1m', do = 'delete-keys', prefix = 'lease/batch' }";
     assert_eq!(check(LIMIT, crash, "")["passed"], true);
+    assert_eq!(check(LIMIT, deletion, "")["passed"], true);
     for (operation, reason) in [
         ("at = '3m', do = 'pause-driver'", "ended before"),
         (
@@ -51,6 +53,20 @@ fn operation_that_never_happens_fails_the_check() {
             "already down",
         ),
         ("at = '1m', do = 'drop-tables', table = 9", "refused"),
+        (
+            "at = '1m', do = 'delete-keys', prefix = 'lease/x'",
+            "no key",
+        ),
+        ("at = '1m', do = 'damage-key', prefix = 'lease/x'", "no key"),
+        ("at = '118s', do = 'stall-store', for = '1m'", "too soon"),
+        (
+            "at = '119s', do = 'restart-driver', down = '1h'",
+            "too soon",
+        ),
+        (
+            "at = '100s', do = 'rolling-restart', down = '30s'",
+            "too soon",
+        ),
         (
             "at = '1m', do = 'step-clock', target = 'node2', step = '1h'",
             "clock-bound",
@@ -91,8 +107,8 @@ fn each_seed_of_the_default_check_passes_alone() {
 
 #[test]
 fn limit_is_not_met_by_an_outage_that_the_end_of_the_run_cuts_short() {
-    let crash = "{ at = '118s', do = 'crash-node', node = 'node1' }";
-    let report = check(LIMIT, crash, "");
+    let stall = "{ at = '110s', do = 'stall-store', for = '1m' }";
+    let report = check(LIMIT, stall, "");
     assert!(longest_outage_s(&report) < 40);
     assert_eq!(report["passed"], false);
     assert_eq!(report["expectations"][0]["is_inconclusive"], true);

@@ -221,7 +221,13 @@ fn missed_operations(demands: &Demands<'_>, summary: &CampaignSummary) -> Vec<St
     let mut texts = Vec::new();
     for operation in demanded {
         if let Some(missed) = find(operation) {
-            texts.push(format!("`{operation}` never happened: {}.", missed.reason));
+            texts.push(match &missed.reason {
+                Some(reason) => format!("`{operation}` never happened: {reason}."),
+                None => format!(
+                    "The run ended too soon after `{operation}` to show its effect: simulate for \
+                     longer."
+                ),
+            });
         } else if steps_clock_beyond(operation, bound) {
             texts.push(format!(
                 "`{operation}` moved the clock by at most {}: set `clock-bound` in a scenario.",

@@ -73,7 +73,7 @@ impl Cluster {
                 Ok(_) | Err(AdminError::OutcomeUnknown(_)) => Ok(()),
                 Err(error) => Err(format!("the cluster refused it: {error}")),
             };
-            self.outcomes.record(index, outcome);
+            self.outcomes.record(index, outcome.map(|()| self.ctx.now));
             self.progress_changes += 1;
             if let Err(error) = &answer {
                 let reason = format!("{operation}: {error}");

@@ -81,7 +81,7 @@ impl Cluster {
         if let Some(downtime) = step.crash {
             // A `crash-driver` fault was waiting for this point in the driver's work. See the test
             // `standby_replaces_a_driver_that_crashes_at_any_step_of_a_write`.
-            self.outcomes.on_crash(index);
+            self.outcomes.on_crash(index, self.fault_shows_by());
             self.restart_driver_with_host(index, downtime);
         } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {
             // The driver has halted because it can't read the stored leases. A real process would

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::DurationExt;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::command::AdminCommand;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_scenario::{
-    CrashPoint, DistrustedNode, NextRun, Operation, Progress, RequestedOperation, SentCommand,
-    Trigger,
+    Action, CrashPoint, DistrustedNode, NextRun, Operation, Progress, RequestedOperation,
+    SentCommand, Trigger,
 };
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
@@ -78,9 +78,34 @@ impl Cluster {
         })
     }
 
-    /// The operations of the scenario that have not happened in this run.
+    /// The operations of the scenario about which this run says nothing so far.
     pub(crate) fn missed_operations(&self) -> Vec<MissedOperation> {
-        self.outcomes.missed(&self.ctx.scenario.operations)
+        self.outcomes
+            .missed(&self.ctx.scenario.operations, self.ctx.now)
+    }
+
+    /// Records that a `delete-keys` or a `damage-key` has found keys.
+    pub(crate) fn on_keys_lost(&mut self) {
+        self.outcomes.on_keys_lost(self.fault_shows_by());
+    }
+
+    /// The time by which a fault that begins now has caused an outage, if it causes one. A fault
+    /// that stops the renewals shows only when the present leases expire.
+    pub(super) fn fault_shows_by(&self) -> ClusterTime {
+        self.ctx.now + self.ctx.scenario.timings.lease_interval
+    }
+
+    /// Until when a run must last to show what an operation does that has begun now.
+    fn operation_shows_by(&self, action: Action, effect: &Effect) -> ClusterTime {
+        let has_steps = matches!(
+            action,
+            Action::RollingRestart | Action::RestartStorm | Action::Upgrade
+        );
+        match effect {
+            Effect::Until(last_step) if has_steps => *last_step,
+            _ if action.is_fault() => self.fault_shows_by(),
+            _ => self.ctx.now,
+        }
     }
 
     /// An operation can wait for an event such as a takeover (`on` in the scenario). This schedules
@@ -159,7 +184,13 @@ impl Cluster {
             // The answer of the driver decides whether a command has happened.
             (Effect::Command(_), _) => {}
             (_, Some(driver)) => self.outcomes.wait_for_crash(driver, index),
-            _ => self.outcomes.record(index, target),
+            _ if matches!(operation.action, Action::DeleteKeys | Action::DamageKey) => {
+                self.outcomes.wait_for_keys(index);
+            }
+            _ => {
+                let shows_by = self.operation_shows_by(operation.action, &effect);
+                self.outcomes.record(index, target.map(|()| shows_by));
+            }
         }
         self.progress
             .ends
