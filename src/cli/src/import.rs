@@ -64,8 +64,8 @@ pub(crate) struct Import {
     /// Skip damaged lines of a dump with a warning, instead of failing at the first one
     #[arg(long)]
     skip_damaged: bool,
-    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
-    /// be wrong, and commands that show them say so
+    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// The leases can then be wrong, and commands that show them say so
     #[arg(long)]
     lenient: bool,
     /// Print JSON

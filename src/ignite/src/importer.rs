@@ -55,6 +55,9 @@ const MAX_MISSING_REVISIONS: u64 = 1_000_000;
 /// The number of warnings that are passed to the caller. Further ones are only counted.
 const MAX_REPORTED_WARNINGS: u64 = 100;
 
+const LOST_ZONES: &str =
+    "it is cut off before its distribution zones, which the previous batch has";
+
 /// Why a dump can be empty or lack the leases, and what to do.
 pub const NOT_FLUSHED: &str = "Ignite flushes its metastorage only about once an hour, and at a \
     graceful stop. Import the running cluster without a dump (`leasehold import --ignite \
@@ -198,7 +201,8 @@ impl<'a> Importer<'a> {
     ///
     /// # Errors
     /// If the store can't be written, or the node names of all leases together take more than
-    /// 256 MB.
+    /// 256 MB. Unless the importer is lenient, also if the batch has lost the distribution zones
+    /// that the previous one had.
     pub fn add_single_batch(
         &mut self,
         name: String,
@@ -207,6 +211,14 @@ impl<'a> Importer<'a> {
     ) -> Result<(), ImportError> {
         self.name = name;
         check_name_bytes(&decoded.batch).map_err(|why| input_error(self.place(), why))?;
+        // If the batch has a doubt of its own, the caller has already dealt with that.
+        if decoded.doubt.is_none() && self.has_lost_zones(&decoded) {
+            if !self.is_lenient {
+                let why = format!("{LOST_ZONES} (--lenient accepts that)");
+                return Err(input_error(self.place(), why));
+            }
+            self.warn(LOST_ZONES);
+        }
         self.revision += 1;
         let time = renewal_time(&decoded.batch).unwrap_or(self.history.time());
         Ok(self.add_batch(time, payload, decoded)?)
@@ -355,10 +367,8 @@ impl<'a> Importer<'a> {
         };
         let decoded = codec::decode_lenient(None, &payload).map_err(|error| damaged(&error))?;
         check_name_bytes(&decoded.batch).map_err(|error| damaged(&error))?;
-        // A line of a dump has no length, and a batch that ends after its tables can be valid. But
-        // a cluster with leases of zones never returns to the format of Ignite 3.0.
-        if decoded.format == Format::CompactV1TablesOnly && self.history.has_zone_leases() {
-            return Err(damaged(&"it is cut off before its distribution zones"));
+        if self.has_lost_zones(&decoded) {
+            return Err(damaged(&LOST_ZONES));
         }
         if let Some(doubt) = &decoded.doubt {
             if !self.is_lenient {
@@ -377,6 +387,13 @@ impl<'a> Importer<'a> {
         self.outages
             .add_batch(batch, self.history.time().time(), &self.assignments);
         Ok(())
+    }
+
+    /// Whether the previous batch shows that this one is cut off. A batch that ends after its
+    /// tables can be valid, but a cluster with leases of zones never returns to that format of
+    /// Ignite 3.0.
+    fn has_lost_zones(&self, decoded: &Decoded) -> bool {
+        decoded.format == Format::CompactV1TablesOnly && self.history.has_zone_leases()
     }
 
     fn add_batch(

@@ -108,3 +108,15 @@ fn line_of_a_dump_that_has_lost_its_zones_is_damaged() {
     fs::write(folder.path().join("dump"), dump).unwrap();
     assert_says(folder.path(), 1, "import dump", CUT_OFF);
 }
+
+#[test]
+fn file_that_has_lost_the_zones_of_the_previous_one_is_refused() {
+    let tables = vectors()[1].bytes(leasehold_format::Format::CompactV1TablesOnly);
+    let folder = folder();
+    let path = folder.path();
+    fs::write(path.join("zones"), batch_of_zones()).unwrap();
+    fs::write(path.join("tables"), tables.unwrap()).unwrap();
+    assert_says(path, 1, "import zones tables", CUT_OFF);
+    assert_says(path, 0, "import zones tables --lenient", CUT_OFF);
+    stdout_of(path, 0, "import tables zones --data upgraded");
+}

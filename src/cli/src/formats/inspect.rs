@@ -41,8 +41,8 @@ pub(crate) struct Inspect {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
-    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
-    /// be wrong
+    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// The leases can then be wrong
     #[arg(long)]
     lenient: bool,
     /// Read from this data directory instead of a file

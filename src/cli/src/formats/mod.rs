@@ -34,8 +34,8 @@ pub(crate) struct Decode {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
-    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
-    /// be wrong
+    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// The leases can then be wrong
     #[arg(long, conflicts_with = "strict")]
     lenient: bool,
     /// Refuse such a batch even if it was imported into the directory of --data, which otherwise

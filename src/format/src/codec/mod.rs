@@ -102,8 +102,9 @@ fn decode_any(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, DecodeError
             Err(decode_error(bytes.len(), "magic", kind))
         }
         None => {
-            let what = "not a lease batch: neither the magic of columnar (894c4843) nor of compact \
-                        (bytes 1 to 3 efbe43), nor a valid number of naive records";
+            let what = "not a lease batch, or a naive one that is cut off: neither the magic of \
+                        columnar (894c4843) nor of compact (bytes 1 to 3 efbe43), nor a valid \
+                        number of naive records";
             Err(invalid(0, "magic", what))
         }
     }

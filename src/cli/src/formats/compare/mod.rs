@@ -102,8 +102,8 @@ pub(crate) struct Compare {
     /// Let --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "html")]
     force: bool,
-    /// Also accept a batch of Ignite that is cut off or leaves a holder open. The leases can then
-    /// be wrong
+    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// The leases can then be wrong
     #[arg(long, hide_short_help = true, requires = "file")]
     lenient: bool,
 }
