@@ -44,7 +44,7 @@ fn stale_or_copied_instance_file_does_not_lead_to_another_cluster() {
             path,
             1,
             "nodes add intruder --no-wait --data mine",
-            "no instance runs",
+            "no instance answers",
         );
         assert_output(path, 1, "backup file --data mine", "is in use");
     }

@@ -75,7 +75,10 @@ fn init_names_the_role_that_a_limited_user_lacks() {
         )
     };
     assert_is_refused(&init("keeper:word"), "role `root`");
-    init("root:secret").expect_code(0);
+    let as_root = init("root:secret").expect_code(0);
+    assert!(!as_root.stderr.contains("`root`"), "{as_root:?}");
+    let changed = init("keeper:word --change-cluster").expect_code(0);
+    assert!(changed.stderr.contains("`root`"), "{changed:?}");
 }
 
 #[test]

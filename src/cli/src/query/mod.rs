@@ -276,8 +276,9 @@ impl InstanceArgs {
             None if is_locked => format!("Another process has it open.\n{WAIT_FOR_START}"),
             _ => how_to_start(&self.data),
         };
+        let verb = if is_locked { "answers" } else { "runs" };
         Err(CommandError::Failed(format!(
-            "no instance runs on {data}.\n{why},\nor set the URL of another instance with --url"
+            "no instance {verb} on {data}.\n{why},\nor set the URL of another instance with --url"
         )))
     }
 }

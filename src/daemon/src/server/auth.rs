@@ -273,7 +273,12 @@ impl Access {
     /// Says what a refused client has to do to get a role.
     fn how_to_get(&self, role: AccessRole, user: PeerUser) -> String {
         const SEND: &str = "send `Authorization: Bearer TOKEN` with";
-        let flag = role.token_flag();
+        // Name a file that the server has, if the tokens of any are sufficient.
+        let sufficient = self
+            .tokens()
+            .map(|(role, _)| role)
+            .filter(|known| *known >= role);
+        let flag = sufficient.min().unwrap_or(role).token_flag();
         if role < AccessRole::Admin && !self.has_credentials() {
             let problem = match user {
                 PeerUser::Same => "this server has no token files, so send no token",
@@ -449,6 +454,17 @@ mod tests {
         assert!(allowed(&access, "GET", "/healthz", &[]));
         assert!(allowed(&access, "GET", "/", &[]));
         assert!(!allowed(&access, "GET", "/metrics", &[]));
+    }
+
+    #[test]
+    fn hint_names_a_token_file_that_the_server_has() {
+        let access = Access {
+            token: Some(BearerTokens::fixed("secret")),
+            ..Access::default()
+        };
+        let hint = |role| access.how_to_get(role, PeerUser::Other);
+        assert!(hint(AccessRole::Reader).ends_with("server's --token-file"));
+        assert!(hint(AccessRole::Admin).ends_with("server's --admin-token-file"));
     }
 
     #[test]

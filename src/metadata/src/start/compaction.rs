@@ -7,14 +7,13 @@ use serde_json::json;
 use crate::catalog::Catalog;
 use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::HistoryCompaction;
-use crate::records::compaction::find_obstacle;
+use crate::records::compaction::{Obstacle, find_obstacle};
 use crate::start::error::{Refusal, StartError};
 
 /// The first release that keeps the settings that it does not know.
 const KEEPS_UNKNOWN_SETTINGS: Version = Version::new(0, 2, 0);
 
-/// Checks that a driver would compact the store by itself, or that the user has said who does. The
-/// user's answer is not checked, because the drivers may log in as another etcd user.
+/// Checks that a driver would compact the store by itself, or that the user has said who does.
 pub(super) fn check_compaction(
     store: &dyn Metastorage,
     setting: HistoryCompaction,
@@ -25,6 +24,21 @@ pub(super) fn check_compaction(
         return Err(Refusal::NoCompaction(obstacle).into());
     }
     Ok(())
+}
+
+/// Returns a note if the drivers are to compact, but could not do so as the present etcd user. That
+/// is no error, because they may log in as another one. If etcd does not tell, there is no note.
+pub(super) fn describe_obstacle(
+    store: &dyn Metastorage,
+    setting: HistoryCompaction,
+) -> Option<String> {
+    match find_obstacle(store, setting).ok()?? {
+        Obstacle::External => None,
+        obstacle => Some(format!(
+            "a driver with this etcd user would not compact the history, because {obstacle}. {}",
+            obstacle.remedy()
+        )),
+    }
 }
 
 /// Shuts out the releases that would drop the user's answer from a cluster record.

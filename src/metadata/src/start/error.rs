@@ -104,7 +104,7 @@ pub enum Refusal {
     HasSimulation,
     /// `init` has found a cluster, and was not asked to change it.
     #[error(
-        "the store has cluster {0} already; nothing was changed. To change its size, add --change-cluster"
+        "the store has cluster {0} already; nothing was changed. To change its size or settings, add --change-cluster"
     )]
     AlreadyInitialized(ClusterId),
     /// `init` was to bring back a cluster, and has found another one.

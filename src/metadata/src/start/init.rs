@@ -16,7 +16,7 @@ use crate::catalog::error::SettingError;
 use crate::catalog::settings::Layout;
 use crate::config::{ClusterConfig, Origin, Settings, Surroundings};
 use crate::records::LEASE_PREFIX;
-use crate::start::compaction::check_compaction;
+use crate::start::compaction::{check_compaction, describe_obstacle};
 use crate::start::driver::check_restore_finished;
 use crate::start::environment::Environment;
 use crate::start::error::{Refusal, StartError};
@@ -189,9 +189,11 @@ fn plan(
         environment,
     )?;
     // A stored cluster can always be changed or repaired. If no one compacts, its drivers warn.
+    let compaction = start.config.store.history_compaction;
     if is_new {
-        check_compaction(store, start.config.store.history_compaction)?;
+        check_compaction(store, compaction)?;
     }
+    start.notes.extend(describe_obstacle(store, compaction));
     start.record.identity.id = id;
     if request.cluster_id.is_some() {
         let now = environment.wall_clock();

@@ -109,7 +109,7 @@ impl RequestError {
                 ReasonKind::PermissionDenied,
                 &format!(
                     "{text}: the user needs the permission readwrite for the prefix (`etcdctl role \
-                     grant-permission --prefix=true`)"
+                     grant-permission ROLE --prefix=true readwrite PREFIX/`)"
                 ),
             ),
             _ if has("authentication failed") => rejected(ReasonKind::BadOptions, text),

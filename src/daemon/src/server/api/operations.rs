@@ -178,7 +178,7 @@ pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
     let status = app.view.status();
     ApiError::conflict(match status.cluster {
         Some(identity) => format!(
-            "the driver runs cluster {} already; nothing was changed. To change its size, give --change-cluster and its --store, or stop the driver and give its --data",
+            "the driver runs cluster {} already; nothing was changed. To change its size or settings, give --change-cluster and its --store, or stop the driver and give its --data",
             identity.id
         ),
         // The status has the cluster's id only after the driver's first step. Until then, a
