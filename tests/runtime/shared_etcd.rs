@@ -15,7 +15,7 @@ use leasehold_metadata::records;
 use leasehold_metadata::records::compaction::{Obstacle, find_obstacle};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metastorage::store::{Metastorage, Range, StoreError};
-use leasehold_test_util::etcd::{Etcd, put};
+use leasehold_test_util::etcd::{Etcd, put, write_history};
 use leasehold_test_util::{eventually, wait_until};
 
 use crate::support::live::recover_cluster;
@@ -174,15 +174,12 @@ fn history_of_another_application_is_deleted_close_to_the_quota() {
     let etcd = Etcd::start(&["--quota-backend-bytes=16000000"]);
     let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
     let other = etcd.open("other");
-    let fill_to = |bytes| {
-        while store.quota_usage().unwrap().used_bytes < bytes {
-            put(&other, "config", &vec![0; 50_000]).unwrap();
-        }
-    };
-    fill_to(9_000_000);
+    let usage = || store.quota_usage().unwrap();
+    write_history(&other, 8_200_000);
+    wait_until("etcd is half full", || usage().needs_compaction());
     assert!(!compacts(&store, "auto"));
-    // The size in use can still fall a little, when etcd releases pages that it has copied.
-    fill_to(12_800_000);
+    write_history(&other, 4_000_000);
+    wait_until("etcd is nearly full", || usage().is_nearly_full());
     compacts(&store, "external");
     wait_until("the history is compacted", || {
         store.compacted_revision().unwrap() > 0

@@ -4,7 +4,8 @@
 use leasehold_metadata::catalog::settings::HistoryCompaction;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_test_util::etcd::{Etcd, put};
+use leasehold_test_util::etcd::{Etcd, write_history};
+use leasehold_test_util::wait_until;
 
 use crate::support::command::{Outcome, command, leasehold};
 use crate::support::processes::{Instance, start_run};
@@ -106,14 +107,15 @@ fn restore_does_not_take_the_answer_from_the_backup() {
 #[test]
 #[ignore = "needs etcd"]
 fn driver_warns_until_the_history_is_compacted() {
-    let etcd = Etcd::start(&["--quota-backend-bytes=4000000"]);
+    let etcd = Etcd::start(&["--quota-backend-bytes=16000000"]);
     drop(etcd.open("warm"));
     let store = etcd.address("ours");
     leasehold(".", &format!("init --tables 1 --store {store}")).expect_code(0);
     let other = etcd.open("other");
-    while other.quota_usage().unwrap().used_bytes < 3_000_000 {
-        put(&other, "config", &vec![0; 20_000]).unwrap();
-    }
+    write_history(&other, 12_200_000);
+    wait_until("etcd is nearly full", || {
+        other.quota_usage().unwrap().is_nearly_full()
+    });
     let driver = Instance::start(&["--store", &store]);
     let status = driver.until("it warns", |status| status.compaction_warning.is_some());
     let warning = status.compaction_warning.unwrap();

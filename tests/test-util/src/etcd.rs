@@ -264,6 +264,17 @@ pub fn certificate(name: &str) -> PathBuf {
         .join(name)
 }
 
+/// Overwrites one key with values of this total size, which etcd keeps as history.
+///
+/// Tests fill etcd by the size of the values, because the size that etcd reports lags behind the
+/// writes, and can fall again when etcd releases pages that it has copied.
+pub fn write_history(store: &dyn Metastorage, bytes: usize) {
+    let value = vec![0; 20_000];
+    for _ in 0..bytes.div_ceil(value.len()) {
+        put(store, "config", &value).unwrap();
+    }
+}
+
 /// Sets a key, without a condition.
 pub fn put(store: &dyn Metastorage, key: &str, value: &[u8]) -> Result<Outcome, StoreError> {
     store.invoke(Transaction {
