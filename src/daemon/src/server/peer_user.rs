@@ -24,12 +24,14 @@ pub(crate) enum PeerUser {
 impl PeerUser {
     /// Looks up the user of an accepted connection. It does not block.
     pub(crate) fn of(stream: &TcpStream) -> Self {
-        let look_up = || {
+        let look_up = || -> io::Result<Self> {
             let (client, server) = (stream.peer_addr()?, stream.local_addr()?);
-            if client.ip().is_loopback() {
-                owner_of_socket(client, server)
-            } else {
+            if !client.ip().is_loopback() {
                 Ok(Self::Unknown)
+            } else if is_own_socket(client, server)? {
+                Ok(Self::Same)
+            } else {
+                Ok(Self::Other)
             }
         };
         look_up().unwrap_or_else(|error| {
@@ -39,9 +41,9 @@ impl PeerUser {
     }
 }
 
-/// The owner of the socket that has the address `client` and is connected to `server`.
+/// Whether our user owns the socket that has the address `client` and is connected to `server`.
 #[cfg(target_os = "linux")]
-fn owner_of_socket(client: SocketAddr, server: SocketAddr) -> io::Result<PeerUser> {
+fn is_own_socket(client: SocketAddr, server: SocketAddr) -> io::Result<bool> {
     use std::io::Read;
 
     use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
@@ -94,15 +96,11 @@ fn owner_of_socket(client: SocketAddr, server: SocketAddr) -> io::Result<PeerUse
     if socket.inode == 0 || socket.socket_id.destination_port != server.port() {
         return Err(io::ErrorKind::NotConnected.into());
     }
-    if socket.uid == rustix::process::geteuid().as_raw() {
-        Ok(PeerUser::Same)
-    } else {
-        Ok(PeerUser::Other)
-    }
+    Ok(socket.uid == rustix::process::geteuid().as_raw())
 }
 
 #[cfg(not(target_os = "linux"))]
-fn owner_of_socket(_client: SocketAddr, _server: SocketAddr) -> io::Result<PeerUser> {
+fn is_own_socket(_client: SocketAddr, _server: SocketAddr) -> io::Result<bool> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -123,6 +121,6 @@ mod tests {
         assert_eq!(PeerUser::of(&accepted), PeerUser::Unknown);
 
         let unconnected = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        assert!(owner_of_socket(unconnected.local_addr().unwrap(), server).is_err());
+        assert!(is_own_socket(unconnected.local_addr().unwrap(), server).is_err());
     }
 }
