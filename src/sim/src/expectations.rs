@@ -38,6 +38,11 @@ pub struct ExpectationResult {
 }
 
 impl ExpectationResult {
+    /// Whether the measured value is outside the limit, or missing.
+    pub const fn is_failed(&self) -> bool {
+        !self.is_met && !self.is_inconclusive
+    }
+
     pub(crate) fn has_same_limit(&self, other: &Self) -> bool {
         self.measure == other.measure
             && self.percentile == other.percentile
@@ -52,9 +57,8 @@ impl ExpectationResult {
             Limit::AtLeast(_) => other.measured.cmp(&self.measured),
             Limit::AtMost(_) => self.measured.cmp(&other.measured),
         };
-        let is_failed = |result: &Self| !result.is_met && !result.is_inconclusive;
-        is_failed(self)
-            .cmp(&is_failed(other))
+        self.is_failed()
+            .cmp(&other.is_failed())
             .then(self.is_inconclusive.cmp(&other.is_inconclusive))
             .then(order)
             .then(other.worst_seed.cmp(&self.worst_seed))

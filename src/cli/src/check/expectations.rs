@@ -61,11 +61,6 @@ pub(crate) fn first_failed_seed(results: &[ExpectationResult]) -> Option<u64> {
     results.iter().find(|result| !result.is_met)?.worst_seed
 }
 
-/// Whether the measured value is outside the limit, or missing.
-pub(crate) const fn is_failed(result: &ExpectationResult) -> bool {
-    !result.is_met && !result.is_inconclusive
-}
-
 /// An error with a line for each expectation that has failed.
 pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
     let describe = |result| {
@@ -78,7 +73,7 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
     };
     let unmet: Vec<_> = results
         .iter()
-        .filter(|result| is_failed(result))
+        .filter(|result| result.is_failed())
         .map(describe)
         .collect();
     if unmet.is_empty() {

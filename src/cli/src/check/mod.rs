@@ -349,7 +349,7 @@ impl Check {
         exit_result(&info, &interrupt, &violations).and(printed)
     }
 
-    /// The operations of the scenario that the user has chosen. Those of `--do` are the last ones.
+    /// The operations that the user has chosen. `--do` adds its operations after the scenario's.
     fn own_operations<'a>(&self, basis: &'a Basis) -> &'a [Operation] {
         let operations = &basis.scenario.operations;
         let is_saved_seed = basis.scenario.swarm.is_none() && has_random_faults(&basis.scenario);

@@ -32,7 +32,7 @@ pub(crate) struct Verdict {
     pub expectations: Vec<ExpectationResult>,
     /// What the runs have left open, each as a sentence with its remedy.
     pub unchecked: Vec<String>,
-    /// The most important of these, for a title.
+    /// A short text for the most important entry of `unchecked`, for a title.
     unchecked_title: Option<&'static str>,
     allows_unchecked: bool,
 }
@@ -107,8 +107,8 @@ impl Verdict {
         }
     }
 
-    /// Adds what only counts for faults that someone has chosen. Random faults often take down more
-    /// than a cluster can survive, and the invariants allow for that.
+    /// Adds the findings that only count if the faults are not random. Random faults often take
+    /// down more than a cluster can survive, and the invariants allow for that.
     fn check_fixed_faults(&mut self, scenario: &Scenario, summary: &CampaignSummary) {
         let measures = &summary.measures;
         if measures.open_outages > 0 {
@@ -141,7 +141,7 @@ impl Verdict {
 
     /// Whether a measured value is outside its limit.
     pub(crate) fn has_failed_expectation(&self) -> bool {
-        self.expectations.iter().any(expectations::is_failed)
+        self.expectations.iter().any(ExpectationResult::is_failed)
     }
 
     /// The most important reason why the result is not good, for a title.

@@ -5,6 +5,8 @@
 //! delay that a node has started or is unreachable, and sends the drivers the *topology*, which is
 //! the list of the nodes that are up. In the model `leasehold`, the drivers find that out from
 //! their connections.
+//!
+//! In `ignite-3`, the store also stops and starts with the nodes that are its voters.
 
 use std::time::Duration;
 
@@ -369,5 +371,44 @@ impl Cluster {
     pub(super) fn startup_time(&self) -> Duration {
         let scenario = &self.ctx.scenario;
         scenario.failures.join + 2 * scenario.timings.tick
+    }
+
+    /// In Ignite, the store is a Raft group, and nodes hold back client requests while that group
+    /// has no leader. This starts or ends that wait on all nodes, and returns whether it did
+    /// either. It also stalls the store for as long as that has no majority. In the model
+    /// `leasehold`, nodes never wait for the store.
+    pub(super) fn update_wait_for_store(&mut self) -> bool {
+        let is_majority_lost = self.is_store_majority_lost();
+        self.voters.has_lost_majority |= is_majority_lost;
+        if self.store.mailbox.hold(is_majority_lost) {
+            self.pause(Process::Store, Duration::ZERO);
+        }
+        let must_wait = self.voters.is_leader_away(&self.drivers);
+        let has_changed = self
+            .nodes
+            .first()
+            .is_some_and(|node| node.waits_for_store != must_wait);
+        if has_changed {
+            self.nodes
+                .iter_mut()
+                .for_each(|node| node.waits_for_store = must_wait);
+        }
+        has_changed
+    }
+
+    /// Whether the store runs on the nodes, and lacks a majority of its voters now.
+    pub(crate) fn is_store_majority_lost(&self) -> bool {
+        self.voters
+            .is_majority_lost(&self.ctx.scenario, &self.nodes, &self.network)
+    }
+
+    /// Whether the store has lacked a majority of its voters at any time of the run.
+    pub(crate) fn has_lost_store_majority(&self) -> bool {
+        self.voters.has_lost_majority
+    }
+
+    /// The index of the node that a driver runs on, if it runs on one.
+    pub(crate) fn host_of_driver(&self, driver: usize) -> Option<usize> {
+        self.voters.host_of(driver)
     }
 }

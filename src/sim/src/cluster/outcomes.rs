@@ -74,7 +74,7 @@ impl Outcomes {
         }
     }
 
-    /// Those of the scenario's `operations` about which the run until `now` says nothing.
+    /// The scenario's `operations` that have not happened, or have not shown their effect by `now`.
     pub(super) fn missed(
         &self,
         operations: &[Operation],

@@ -3,8 +3,8 @@
 //! In Ignite, the store is a Raft group on some of the nodes, its *voters*, and the driver on the
 //! store's leader is the active one. A driver therefore crashes and pauses with its node, and the
 //! store has no leader until another driver takes over. Without a majority of its voters, the
-//! store answers no request. In the model `leasehold`, the drivers are
-//! separate processes, and there are no voters.
+//! store answers no request. In the model `leasehold`, the drivers are separate processes, and
+//! there are no voters.
 
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::{Process, ProcessNames, Scenario, StoreMajority};

@@ -118,6 +118,20 @@ fn write_batch(
     )
 }
 
+/// A request to write a delta that changes no lease.
+fn unchanged_delta(store: &MemoryStore, epoch: u64) -> StoreRequest {
+    let known = state(store);
+    let batch = known.delta_log.batch().clone();
+    write_request(
+        store,
+        epoch,
+        known,
+        batch,
+        RecordKind::Delta,
+        Format::Columnar,
+    )
+}
+
 fn write_request(
     store: &MemoryStore,
     epoch: u64,
@@ -222,16 +236,7 @@ fn only_the_first_of_two_writes_on_the_same_state_succeeds() {
 fn repeated_write_is_not_stored_again_after_its_delta_was_deleted() {
     let (store, epoch) = store_with_deltas();
     renew(&store, epoch, state(&store), RecordKind::Snapshot);
-    let known = state(&store);
-    let batch = known.delta_log.batch().clone();
-    let request = write_request(
-        &store,
-        epoch,
-        known,
-        batch,
-        RecordKind::Delta,
-        Format::Columnar,
-    );
+    let request = unchanged_delta(&store, epoch);
     assert!(is_written(&execute(&store, request.clone())));
     write(&store, vec![Op::Delete(delta_key(1))]);
     assert!(is_conflict(&execute(&store, request)));
@@ -455,16 +460,7 @@ fn read_has_the_time_of_the_last_batch_of_the_epoch() {
         StoreReply::Read(contents) => contents.batch_time,
         reply => panic!("{reply:?}"),
     };
-    let known = state(&store);
-    let batch = known.delta_log.batch().clone();
-    let request = write_request(
-        &store,
-        epoch,
-        known,
-        batch,
-        RecordKind::Delta,
-        Format::Columnar,
-    );
+    let request = unchanged_delta(&store, epoch);
     let StoreRequest::Write(write) = &request else {
         unreachable!()
     };
