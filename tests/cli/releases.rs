@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use leasehold_metadata::catalog::settings::HistoryCompaction;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metastorage::store::{Metastorage, Transaction};
@@ -22,7 +23,7 @@ fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(all).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let releases: Vec<_> = paths.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 5, "{releases:?}");
+    assert!(releases.len() >= 6, "{releases:?}");
     releases
 }
 
@@ -158,6 +159,21 @@ fn driver_continues_a_real_cluster() {
         let messages = restored.succeed("driver --data d --listen 127.0.0.1:0 --for 100ms");
         assert!(messages.contains("listening on"), "{messages}");
         restored.assert_past_is_unchanged();
+    }
+}
+
+#[test]
+fn choice_of_who_compacts_and_doubt_of_an_import_are_kept() {
+    for (release, restored) in Restored::of_each_release("real") {
+        let store = cluster::open(&restored.folder.path().join("d"));
+        let catalog = read_catalog(&store).unwrap().unwrap();
+        let is_external =
+            catalog.settings().store.history_compaction == HistoryCompaction::External;
+        assert_eq!(is_external, release.ends_with("0.3.0"));
+    }
+    for (release, restored) in Restored::of_each_release("imported") {
+        let has_doubt = restored.ask("leases").get("doubt").is_some();
+        assert_eq!(has_doubt, release.ends_with("0.3.0"));
     }
 }
 
