@@ -9,6 +9,7 @@ pub(crate) mod operations;
 pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod store;
+pub(crate) mod threshold;
 pub(crate) mod tls;
 pub(crate) mod usage;
 pub(crate) mod user_settings;
