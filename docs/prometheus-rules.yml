@@ -62,6 +62,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} batch writes had a conflict or an unknown outcome in the last ten minutes"
+      - alert: LeaseholdBatchNearsRequestLimit
+        expr: leasehold_largest_record_bytes / leasehold_store_request_limit_bytes > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "A recent batch has {{ $value | humanizePercentage }} of the size of the largest request that the store accepts"
+          description: "Run `leasehold sizes --since 1h --largest 3` to see why. Use `--format columnar`, or raise etcd's --max-request-bytes."
       - alert: LeaseholdDiskLow
         expr: leasehold_store_free_bytes < 268435456
         for: 1m

@@ -9,7 +9,7 @@ use leasehold_daemon::commands;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records;
-use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
+use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport, SizeRequest};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Revision, Watch};
 use leasehold_stores::sled::{SledOptions, SledStore};
@@ -61,7 +61,14 @@ impl WatchedBytes {
 }
 
 fn report(store: &dyn Metastorage, by: Duration) -> SizeReport {
-    SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
+    SizeReport::read(
+        store,
+        SizeRequest {
+            width: BucketWidth::Fixed(by),
+            ..SizeRequest::between(ClusterTime::ZERO, None)
+        },
+    )
+    .unwrap()
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -90,13 +90,13 @@ impl Command {
     const fn is_listing(&self) -> bool {
         match self {
             Self::Scenarios(_)
-            | Self::Sizes(_)
             | Self::Outages(_)
             | Self::Leases(_)
             | Self::Hot(_)
             | Self::Decode(_)
             | Self::Completions(_)
             | Self::Man(_) => true,
+            Self::Sizes(command) => command.is_listing(),
             Self::Nodes(command) => command.is_listing(),
             Self::Inspect(command) => command.is_listing(),
             _ => false,
@@ -118,7 +118,7 @@ impl Command {
             Self::Check(command) => command.run(given),
             Self::Plan(command) => command.run(&given),
             Self::Scenarios(command) => command.run(),
-            Self::Sizes(command) => command.run(),
+            Self::Sizes(command) => command.run(&given.files),
             Self::Outages(command) => command.run(),
             Self::Leases(command) => command.run(),
             Self::Hot(command) => command.run(),

@@ -33,7 +33,7 @@ use crate::compaction_monitor::CompactionMonitor;
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::sample_recorder::SampleRecorder;
 use crate::state_machine::{Recovered, StateMachine};
-use crate::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
+use crate::store_client::{CallTiming, CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::view::View;
 use crate::view_updater::ViewUpdater;
 
@@ -398,7 +398,16 @@ impl EventLoop {
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
         self.view.on_call(&call.request);
         let retry = self.waits_for_refused_calls.then(|| call.clone());
-        let Some(completed) = self.store.request(call) else {
+        let now = self.machine.now();
+        let timing = CallTiming {
+            is_near_end: self.end - now <= self.machine.cluster_settings().timings.lease_interval,
+            simulated_wait: if self.machine.is_simulated() {
+                self.machine.cluster_time(now) - call.sent_at
+            } else {
+                Duration::ZERO
+            },
+        };
+        let Some(completed) = self.store.request(call, timing) else {
             return Ok(());
         };
         if retry.is_some() && completed.is_refused() {

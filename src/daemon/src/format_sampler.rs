@@ -18,7 +18,7 @@ use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
-use leasehold_metadata::records::sizes::median_time;
+use leasehold_metadata::percentile::median;
 
 use crate::clock::Speed;
 use crate::status::{FormatMeasurement, FormatSample};
@@ -161,9 +161,8 @@ impl RecentMeasurements {
         for (index, format) in formats.iter_mut().enumerate() {
             if format.encode_us.is_some() {
                 let recent = self.0.iter().filter_map(|batch| batch.formats.get(index));
-                format.encode_us =
-                    median_time(recent.clone().filter_map(|recent| recent.encode_us));
-                format.decode_us = median_time(recent.filter_map(|recent| recent.decode_us));
+                format.encode_us = median(recent.clone().filter_map(|recent| recent.encode_us));
+                format.decode_us = median(recent.filter_map(|recent| recent.decode_us));
             }
         }
         formats

@@ -39,6 +39,7 @@ mod missing_nodes;
 pub mod node_client;
 pub mod node_loads;
 mod outage_reporter;
+mod recent_peak;
 pub mod recovery;
 mod sample_recorder;
 pub mod server;

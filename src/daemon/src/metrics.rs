@@ -67,6 +67,8 @@ pub struct Metrics {
     pub naive_bytes: Counter,
     /// Bytes of the latest stored snapshot or delta.
     pub last_bytes: Gauge,
+    /// Bytes of the largest recent snapshot or delta.
+    pub largest_bytes: Gauge,
     /// Time to encode a batch and its checksum.
     pub encode_time: Histogram,
     /// Time of the store to write and sync a batch.
@@ -111,6 +113,7 @@ impl Default for Metrics {
             stored_bytes,
             naive_bytes: Counter::default(),
             last_bytes: Gauge::default(),
+            largest_bytes: Gauge::default(),
             encode_time: duration(),
             store_time: duration(),
             decode_time: duration(),
@@ -164,6 +167,13 @@ impl Metrics {
         registry.register_with_unit("naive", help, Unit::Bytes, self.naive_bytes.clone());
         let help = "Size of the latest stored snapshot or delta";
         registry.register_with_unit("last_record", help, Unit::Bytes, self.last_bytes.clone());
+        let help = "Size of the largest record of the last 10 to 20 minutes, or of the latest snapshot if that is larger";
+        registry.register_with_unit(
+            "largest_record",
+            help,
+            Unit::Bytes,
+            self.largest_bytes.clone(),
+        );
 
         let mut seconds = |name, help, histogram: &Histogram| {
             registry.register_with_unit(name, help, Unit::Seconds, histogram.clone());

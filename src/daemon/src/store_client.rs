@@ -23,7 +23,9 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
-use leasehold_metadata::records::sizes::{ComparedFormats, SizeEstimator, UnrecordedBytes};
+use leasehold_metadata::records::sizes::{
+    CommitWindow, ComparedFormats, MERGED_BUCKET, PendingCommits, SizeEstimator, UnrecordedBytes,
+};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
@@ -118,6 +120,8 @@ pub(crate) struct StoreClient {
     /// Whether this process has stored a renewal. Until then, its size records are marked as part
     /// of the start-up.
     has_renewed: bool,
+    /// The times of the commits that no stored size record has yet.
+    commits: PendingCommits,
     /// The stored bytes that no size record includes yet. The watch counts them.
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
     /// Drivers' requests that are running on threads.
@@ -128,6 +132,15 @@ pub(crate) struct StoreClient {
     unmatched_writes: BTreeMap<Revision, WriteStats>,
     /// Batches from the watch whose [`WriteStats`] are not known yet.
     unmatched_batches: BTreeMap<Revision, ReceivedBatch>,
+}
+
+/// What the event loop knows about the time of a call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallTiming {
+    /// Whether the process ends within a lease interval, so that a batch may be its last one.
+    pub is_near_end: bool,
+    /// How long the call has waited for a simulated store that was stalled.
+    pub simulated_wait: Duration,
 }
 
 /// The result of a store call, or an event of the watch.
@@ -209,7 +222,7 @@ impl WriteStats {
     /// Adds the cluster time by which a simulation has delayed the write.
     pub(crate) fn add_simulated_delay(&mut self, delay: Duration) {
         self.store_time += delay;
-        self.has_simulated_delay = !delay.is_zero();
+        self.has_simulated_delay |= !delay.is_zero();
     }
 
     pub(crate) fn is_stored(&self) -> bool {
@@ -253,6 +266,7 @@ impl StoreClient {
             samples,
             size_estimator: Arc::default(),
             has_renewed: false,
+            commits: PendingCommits::default(),
             unrecorded: Arc::clone(&watcher.unrecorded),
             watcher: Some(watcher),
             threads: None,
@@ -311,7 +325,11 @@ impl StoreClient {
     /// Carries out a driver's request, and returns its result if that is known at once. Returns
     /// `None` if the call runs on a thread, or if it repeats a request that is still pending and is
     /// therefore ignored.
-    pub(crate) fn request(&mut self, mut call: StoreCall) -> Option<Box<CompletedCall>> {
+    pub(crate) fn request(
+        &mut self,
+        mut call: StoreCall,
+        timing: CallTiming,
+    ) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
         let is_optional = is_optional(&call.request);
         if self.pending_calls.iter().any(|pending| pending.id == id) {
@@ -335,17 +353,32 @@ impl StoreClient {
             });
         }
         let additions = match &call.request {
-            StoreRequest::Write(write) => Some(SizeRecordAdditions {
-                size_estimator: Arc::clone(&self.size_estimator),
-                times: self.samples.times_for(write),
-                unrecorded_bytes: lock(&self.unrecorded).for_write(write),
-                is_startup: !self.has_renewed,
-            }),
+            StoreRequest::Write(write) => Some(self.additions_for(write, timing.is_near_end)),
             _ => None,
         };
-        self.run(StoreEvent::CallCompleted, |store| {
-            execute_call(store, call, additions)
+        self.run(StoreEvent::CallCompleted, move |store| {
+            let mut completed = execute_call(store, call, additions);
+            if let Some(write) = &mut completed.write {
+                write.add_simulated_delay(timing.simulated_wait);
+            }
+            completed
         })
+    }
+
+    fn additions_for(&mut self, write: &BatchWrite, is_near_end: bool) -> SizeRecordAdditions {
+        let times = self.samples.times_for(write);
+        // A size record that equals the one before it takes almost no space in a pack. So the times
+        // of commits go into one that differs anyway: one with a sample, or the first of a pack.
+        let pack_of = |time: ClusterTime| time.floor_to(MERGED_BUCKET);
+        let begins_pack = self.commits.oldest().map(pack_of) < Some(pack_of(write.time.time()));
+        let are_commits_due = times.is_some() || begins_pack || is_near_end;
+        SizeRecordAdditions {
+            size_estimator: Arc::clone(&self.size_estimator),
+            times,
+            commits: are_commits_due.then(|| self.commits.windows()),
+            unrecorded_bytes: lock(&self.unrecorded).for_write(write),
+            is_startup: !self.has_renewed,
+        }
     }
 
     /// The reason to refuse a request without sending it to the store, if too many calls are
@@ -414,6 +447,8 @@ impl StoreClient {
         let mut stored = Vec::new();
         if write.is_stored() {
             self.has_renewed |= write.is_renewal;
+            self.commits.remove(write.row.commits());
+            self.commits.add(write.row.time, write.store_time);
             write.stored_at = Some(ReplyTime {
                 real: now(),
                 cluster: time,
@@ -533,6 +568,7 @@ fn is_optional(request: &StoreRequest) -> bool {
 struct SizeRecordAdditions {
     size_estimator: Arc<Mutex<SizeEstimator>>,
     times: Option<ComparedFormats>,
+    commits: Option<Vec<CommitWindow>>,
     unrecorded_bytes: u64,
     is_startup: bool,
 }
@@ -540,7 +576,7 @@ struct SizeRecordAdditions {
 impl SizeRecordAdditions {
     /// Completes the size record of a write. After many changes, this encodes the whole batch in
     /// two formats.
-    fn add_to(&self, row: &mut SizeRecord, write: &BatchWrite) {
+    fn add_to(self, row: &mut SizeRecord, write: &BatchWrite) {
         let mut estimator = lock(&self.size_estimator);
         // This is the first batch of an epoch. Another driver may have stored batches that the
         // estimator has not seen, so it must start afresh.
@@ -552,6 +588,9 @@ impl SizeRecordAdditions {
             formats.set_times(times);
         }
         row.set_formats(formats);
+        if let Some(commits) = self.commits {
+            row.set_commits(commits);
+        }
         row.add_bookkeeping(self.unrecorded_bytes);
         row.is_startup = self.is_startup;
     }

@@ -238,7 +238,7 @@ impl View {
 
     /// The sizes of the batches that were stored since this process started.
     pub fn size_summary(&self) -> SizeSummary {
-        SizeSummary::from(&*self.sizes.read())
+        SizeSummary::new(&self.sizes.read(), &[])
     }
 
     /// The latest measurement of the leases in three formats. Its times are replaced by the medians

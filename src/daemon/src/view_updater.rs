@@ -38,6 +38,7 @@ use crate::metrics::{Metrics, observe};
 use crate::missing_nodes::MissingNodes;
 use crate::node_loads::NodeLoad;
 use crate::outage_reporter::OutageReporter;
+use crate::recent_peak::RecentPeak;
 use crate::settings::ProcessSettings;
 use crate::state_machine::{LeasesByHolder, StateMachine};
 use crate::status::{FirstAllServed, NodeState, Status};
@@ -92,6 +93,7 @@ pub(crate) struct ViewUpdater {
     /// Latest id and number of starts of each node.
     starts: BTreeMap<NodeName, (NodeId, u64)>,
     commits: CommitHistograms,
+    recent_peak: RecentPeak,
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
@@ -141,6 +143,7 @@ impl ViewUpdater {
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
             commits: CommitHistograms::new(),
+            recent_peak: RecentPeak::default(),
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
             synced_at: now(),
@@ -550,6 +553,7 @@ impl ViewUpdater {
             metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
             metrics.last_bytes.set(row.record_bytes as i64);
+            metrics.largest_bytes.set(self.recent_peak.add(&row) as i64);
             if enabled!(Level::DEBUG) && !self.sync_store() {
                 return;
             }

@@ -478,7 +478,9 @@ impl Leadership {
             .next_batch(&plan.changes, time, &step.environment());
         let needs_waits = are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits;
         let waits = (needs_waits && !step.trusts_store()).then(|| step.in_force.to_store());
-        let write = self.writer.begin(next, waits, plan, *step.format, step.now);
+        let write = self
+            .writer
+            .begin(next, waits, plan, *step.format, roster, step.now);
         self.tenure.heartbeat_sent_at = Some(step.now);
         step.send(StoreRequest::Write(write));
         true

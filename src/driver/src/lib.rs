@@ -78,6 +78,7 @@
 pub mod clock;
 mod driver;
 pub mod election;
+mod end_reasons;
 mod injected;
 mod leadership;
 mod leases;

@@ -27,10 +27,13 @@ use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::{Timings, Waits};
+use leasehold_metadata::records::facts::BatchFacts;
 use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents};
 
+use crate::end_reasons::EndReasons;
 use crate::ledger::next_batch::{NextBatch, WriteDetails};
 use crate::renewal::RenewalPlan;
+use crate::roster::Roster;
 
 /// How long the writer keeps to a smaller form after a batch was too large for the store. Then it
 /// tries the configured format and layout again.
@@ -63,6 +66,8 @@ pub(crate) struct BatchWriter {
     /// The size in bytes that the stored leases would have in the `naive` format. Each size record
     /// includes it for comparison.
     naive_bytes: u64,
+    /// What is unusual about the last batch that this driver has stored.
+    facts: BatchFacts,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
     /// The number of writes that have failed in a row, which sets the back-off. All failures in
@@ -108,6 +113,7 @@ impl BatchWriter {
         self.snapshot_format = stored.snapshot_format;
         self.changed_since_snapshot = 0;
         self.has_stored_waits = false;
+        self.facts = BatchFacts::default();
         self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
 
@@ -176,19 +182,31 @@ impl BatchWriter {
         waits: Option<Waits>,
         plan: RenewalPlan,
         storage: StorageFormat,
+        roster: &Roster,
         now: LocalTime,
     ) -> Box<BatchWrite> {
         let storage = match self.fallback {
             Some(fallback) if fallback.is_columnar => StorageFormat::default(),
             _ => storage,
         };
+        let record_kind = self.choose_record_kind(&next, storage);
+        let (stored, batch) = (next.stored().batch(), next.batch());
+        let mut reasons = EndReasons::new(batch, roster, &plan, &self.facts);
+        let changes_tables = plan.cause.for_tables > 0;
+        let mut facts = self
+            .facts
+            .next(stored, batch, changes_tables, |row| reasons.of(row));
+        facts.is_new_format = record_kind != RecordKind::Delta
+            && self.snapshot_format.is_some()
+            && !self.has_snapshot_in(storage.format);
         let details = WriteDetails {
             waits,
-            record_kind: self.choose_record_kind(&next, storage),
+            record_kind,
             format: storage.format,
             substitute: storage.substitute(),
             cause: plan.cause,
-            naive_bytes: self.naive_bytes_after(next.stored().batch(), &plan),
+            naive_bytes: self.naive_bytes_after(stored, &plan),
+            facts,
         };
         let write = next.into_write(details);
         self.snapshot_requested = false;
@@ -200,19 +218,22 @@ impl BatchWriter {
         Box::new(write)
     }
 
+    fn has_snapshot_in(&self, format: Format) -> bool {
+        self.snapshot_format.is_some_and(|stored| {
+            stored == format || (format == Format::Compact && stored.is_compact())
+        })
+    }
+
     fn choose_record_kind(&self, next: &NextBatch, storage: StorageFormat) -> RecordKind {
         if self.has_only_deltas() && self.snapshot_format.is_some() && !self.snapshot_requested {
             return RecordKind::Delta;
         }
-        let has_format = self.snapshot_format.is_some_and(|stored| {
-            stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
-        });
         // A reader must apply all deltas since the last snapshot. So a new snapshot is due when
         // there are `snapshot_every` of them, or when they have changed more leases than the batch
         // has. A delta that only renews takes the place of the previous such delta, so renewals
         // don't add up.
         let needs_snapshot = self.snapshot_requested
-            || !has_format
+            || !self.has_snapshot_in(storage.format)
             || next.stored().next_index(next.changed()) >= storage.snapshot_every.into()
             || self.changed_since_snapshot + next.changed().len() > next.batch().len();
         match storage.snapshot_every {
@@ -265,6 +286,7 @@ impl BatchWriter {
         self.stored_at = now;
         self.first_unstored = None;
         self.naive_bytes = write.naive_bytes;
+        self.facts.clone_from(&write.facts);
         self.has_stored_waits |= write.waits.is_some();
         let is_snapshot = stored.delta_index() == 0;
         inject!(SnapshotKeepsChanges, let is_snapshot = false);

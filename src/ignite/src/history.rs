@@ -13,7 +13,10 @@ use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::percentile::percentile_of_counts;
+use leasehold_metadata::records::facts::EndReason;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::SizeEstimator;
 use leasehold_metadata::records::{
@@ -136,6 +139,10 @@ impl History {
         let mut size_record =
             SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
         size_record.revision = revision;
+        if let Some(batches) = &self.batches {
+            let facts = batches.last.facts();
+            size_record.set_facts(facts.next(previous, &batch, cause.for_tables > 0, end_reason));
+        }
         size_record.set_formats(self.sizes.estimate(&batch, cause.changed()));
         if let Some(batches) = &self.batches {
             let heartbeats = revision.saturating_sub(batches.last.revision + 1);
@@ -193,13 +200,11 @@ impl ImportedBatches {
     /// Estimates the lease interval as the time from the write of a renewal to its new expiration.
     /// This takes the median of all renewals, so that a few slow writes don't change the result.
     pub(crate) fn lease_interval(&self) -> Option<Duration> {
-        let half = self.intervals.values().sum::<u64>() / 2;
-        let mut seen = 0;
-        let (median, _) = self.intervals.iter().find(|(_, renewals)| {
-            seen += **renewals;
-            seen > half
-        })?;
-        (!median.is_zero()).then_some(*median)
+        let intervals = self
+            .intervals
+            .iter()
+            .map(|(interval, count)| (*interval, *count));
+        percentile_of_counts(intervals, 50).filter(|median| !median.is_zero())
     }
 }
 
@@ -210,6 +215,15 @@ const fn new_entry(revision: Revision, key: Bytes, value: Bytes) -> Entry {
         create_revision: revision,
         mod_revision: revision,
         version: 1,
+    }
+}
+
+/// Why an imported lease was not renewed. A dump does not say which nodes were up.
+fn end_reason(row: &Row) -> EndReason {
+    if row.is_prolongable() {
+        EndReason::Unknown
+    } else {
+        EndReason::Released
     }
 }
 

@@ -23,6 +23,7 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::counted::{count, counted};
+use leasehold_metadata::percentile::percentile;
 use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metastorage::store::{Revision, StoreError};
@@ -575,9 +576,8 @@ fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
     let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).time());
     let mut expirations: Vec<_> = expirations.collect();
     expirations.sort_unstable();
-    let median = expirations.get(expirations.len() / 2);
-    let renewed = median
-        .map(|expiration| *expiration - Timings::default().lease_interval)
+    let renewed = percentile(&expirations, 50)
+        .map(|expiration| expiration - Timings::default().lease_interval)
         .map(HybridTimestamp::from_time);
     batch.rows().iter().map(Row::start).max().max(renewed)
 }

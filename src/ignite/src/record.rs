@@ -71,6 +71,7 @@ pub(crate) fn derive(
     };
     record.tables.set(&leased_objects(batch));
     record.pin_holders(batch);
+    record.exclude_lossy_releases();
 
     let mut settings = to_layer(&record);
     settings.set("model", Model::Ignite3.name(), Origin::Stored);

@@ -20,6 +20,7 @@ pub mod config;
 pub mod counted;
 mod json;
 pub mod outages;
+pub mod percentile;
 pub mod records;
 mod release;
 pub mod start;

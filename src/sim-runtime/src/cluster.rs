@@ -29,8 +29,9 @@ use leasehold_metadata::catalog::command::{AdminError, CommandId};
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::outages::{OutageCause, OutageProgress};
+use leasehold_metadata::records::facts::BatchFacts;
 use leasehold_metadata::records::outages;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
@@ -49,6 +50,9 @@ use tracing::debug;
 
 use crate::operation::steps_clock_beyond;
 use crate::outage_writer::OutageWriter;
+
+/// A size record names at most this many operations, so that it stays small.
+const MAX_NAMED_OPERATIONS: usize = 2;
 
 /// The settings of a process that runs with this scenario.
 pub fn process_settings(scenario: &Scenario) -> ProcessSettings {
@@ -173,11 +177,24 @@ impl SimulatedCluster {
         Ok(operation)
     }
 
+    /// Adds the ongoing operations to the facts of a batch that is more than a plain renewal.
+    fn name_operations(&self, write: &mut BatchWrite) {
+        if write.facts != BatchFacts::default() || write.cause.changed() > 0 {
+            let ongoing = self.cluster.ongoing_operations().take(MAX_NAMED_OPERATIONS);
+            write.facts.operations = ongoing.map(|action| action.name().to_owned()).collect();
+        }
+    }
+
     /// Translates the outputs of a step of the cluster for the daemon. It also notes the measured
     /// outages, and whether the step has broken an assumption of the safety argument.
     fn finish_step(&mut self, outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
         let mut translated = Vec::new();
-        for output in outputs {
+        for mut output in outputs {
+            if let ClusterOutput::Store(call) = &mut output
+                && let StoreRequest::Write(write) = &mut call.request
+            {
+                self.name_operations(write);
+            }
             match &output {
                 ClusterOutput::Event(event) => {
                     self.assumptions.on_cluster_event(&self.cluster, event);

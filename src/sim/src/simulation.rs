@@ -18,6 +18,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::capacity::check_capacity;
 use leasehold_metadata::records::cluster::swap_record;
+use leasehold_metadata::records::facts::BatchFacts;
 use leasehold_metadata::records::request::{
     BatchWrite, RecordKind, StoreReply, StoreRequest, WriteCause,
 };
@@ -464,6 +465,7 @@ impl Simulation {
             epoch: decode_epoch(&epoch),
             previous_revision: state.revision,
             previous_time: None,
+            facts: BatchFacts::default(),
             naive_bytes: naive_size(&batch) as u64,
             delta_log: state.delta_log,
             batch,

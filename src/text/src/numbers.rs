@@ -2,9 +2,7 @@
 //! them in the same way.
 
 use leasehold_metadata::counted::count;
-
-/// No report shows a 99th percentile of fewer samples, because it would be their maximum.
-pub const MIN_SAMPLES_FOR_P99: usize = 100;
+pub use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 
 /// Two figures count as equal if the larger one is less than this multiple of the smaller one.
 const MIN_RATIO: f64 = 1.05;

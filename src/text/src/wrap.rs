@@ -63,13 +63,16 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// A paragraph as in [`wrapped_text`], with a line break at its end. A number stays on the line of
-/// its unit.
+/// its unit, and a date on that of its time of day.
 pub fn paragraph(text: &str) -> String {
     const UNITS: [&str; 7] = ["µs", "ms", "s", "%", "kB", "MB", "GB"];
+    let is_time_of_day =
+        |word: &str| matches!(word.as_bytes(), [b'0'..=b'2', _, b':', _, _, b':', ..]);
+    let is_attached = |word: &str| UNITS.contains(&word) || is_time_of_day(word);
     let mut items: Vec<String> = Vec::new();
     for word in words(text) {
         match items.last_mut() {
-            Some(number) if UNITS.contains(&word.trim_end_matches(['.', ','])) => {
+            Some(number) if is_attached(word.trim_end_matches(['.', ','])) => {
                 number.push(' ');
                 number.push_str(&word);
             }

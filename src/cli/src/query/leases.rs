@@ -15,7 +15,7 @@ use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::node_names::check_node;
-use leasehold_metadata::records::sizes::BucketWidth;
+use leasehold_metadata::records::sizes::SizeRequest;
 use leasehold_text::time::PastTime;
 
 use crate::args::parse_revision;
@@ -218,7 +218,7 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), Co
     if let Some(row) = source.last_size_record(until)? {
         return Ok((row.revision, time));
     }
-    let earlier = source.size_report(ClusterTime::ZERO, Some(until), BucketWidth::ForCount(1))?;
+    let earlier = source.size_report(SizeRequest::between(ClusterTime::ZERO, Some(until)))?;
     Err(CommandError::Failed(match earlier.merged {
         None => format!("no leases had been stored at {} UTC", utc(time)),
         Some(_) => format!(

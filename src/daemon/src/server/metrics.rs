@@ -62,7 +62,7 @@ pub(crate) async fn metrics(State(app): State<App>) -> Result<Response, ApiError
             register_format_times(view, leasehold);
             register_exchange(&view.exchange(), leasehold);
             register_load(view, leasehold);
-            register_disk(view, leasehold);
+            register_store(view, leasehold);
         })
     };
     app.run_blocking_with(&app.metrics_permit, Box::new(encode))
@@ -404,8 +404,11 @@ fn register_load(view: &View, registry: &mut Registry) {
     registry.register_with_unit("node_load_age", help, Unit::Seconds, gauges("node", ages));
 }
 
-/// Disk space of the store, if it has a directory that can be read.
-fn register_disk(view: &View, registry: &mut Registry) {
+/// The request limit of the store, and its disk space if it has a directory that can be read.
+fn register_store(view: &View, registry: &mut Registry) {
+    let help = "Size of the largest request that the store accepts";
+    let limit = ConstGauge::new(view.store().max_write_bytes() as f64);
+    registry.register_with_unit("store_request_limit", help, Unit::Bytes, limit);
     let Some(data) = view.status().data else {
         return;
     };

@@ -116,6 +116,12 @@ pub struct RecordVersion {
 }
 
 impl ClusterRecord {
+    /// Keeps release 0.1.0 from using the store, because it would delete size records that have
+    /// added fields, and would drop the settings that it does not know.
+    pub fn exclude_lossy_releases(&mut self) {
+        self.needs = self.needs.take().max(Some(Version::new(0, 2, 0)));
+    }
+
     /// Begins a new generation at `time`, for a cluster that is restored or created again. Its
     /// first driver will wait for the leases of the old generation. `longest_lease` is the longest
     /// lease interval that the cluster has had since this record was stored. Without it, the

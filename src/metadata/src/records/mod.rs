@@ -45,6 +45,7 @@ pub mod cluster;
 mod commit;
 pub mod compaction;
 pub mod copy;
+pub mod facts;
 mod history;
 mod keys;
 pub mod newer;

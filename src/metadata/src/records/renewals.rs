@@ -7,6 +7,7 @@ use leasehold_format::model::workload::{RENEWAL_INTERVAL_MS, Workload};
 use leasehold_metastorage::store::{Metastorage, Revision};
 
 use crate::records;
+use crate::records::facts::BatchFacts;
 use crate::records::request::{
     BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, TakeoverId, WriteCause,
 };
@@ -135,6 +136,7 @@ impl QuietRenewals {
                 renewal: true,
                 ..WriteCause::default()
             },
+            facts: BatchFacts::default(),
             naive_bytes: self.naive_bytes,
         };
         let encoded =

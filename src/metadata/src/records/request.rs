@@ -20,6 +20,7 @@ use crate::catalog::limits::FixedLimits;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::catalog::timings::Waits;
 use crate::outages::{OutageWrite, StoredOutages};
+use crate::records::facts::BatchFacts;
 
 /// A store request. [`execute_request`](crate::records::execute_request) executes it.
 #[derive(Clone, Debug)]
@@ -195,6 +196,8 @@ pub struct BatchWrite {
     pub cause: WriteCause,
     /// Size of the batch in the naive format, bytes.
     pub naive_bytes: u64,
+    /// What is unusual about the batch, for its size record.
+    pub facts: BatchFacts,
 }
 
 impl BatchWrite {
@@ -215,6 +218,7 @@ impl BatchWrite {
             substitute: storage.substitute(),
             time,
             cause: WriteCause::default(),
+            facts: BatchFacts::default(),
         }
     }
 }

@@ -1,17 +1,12 @@
 //! Makes sure that a cluster does not begin in an etcd whose history no one compacts.
 
 use leasehold_metastorage::store::Metastorage;
-use semver::Version;
 use serde_json::json;
 
 use crate::catalog::Catalog;
-use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::HistoryCompaction;
 use crate::records::compaction::{Obstacle, find_obstacle};
 use crate::start::error::{Refusal, StartError};
-
-/// The first release that keeps the settings that it does not know.
-const KEEPS_UNKNOWN_SETTINGS: Version = Version::new(0, 2, 0);
 
 /// Checks that a driver would compact the store by itself, or that the user has said who does.
 pub(super) fn check_compaction(
@@ -41,13 +36,6 @@ pub(super) fn describe_obstacle(
     }
 }
 
-/// Shuts out the releases that would drop the user's answer from a cluster record.
-pub(super) fn protect_answer(record: &mut ClusterRecord) {
-    if record.settings.chosen.contains_key(HistoryCompaction::KEY) {
-        record.needs = record.needs.take().max(Some(KEEPS_UNKNOWN_SETTINGS));
-    }
-}
-
 /// The cluster record of a backup, for the etcd `target`. `setting` replaces the one in the backup,
 /// which may have been chosen for another etcd. May block.
 ///
@@ -66,6 +54,6 @@ pub fn with_history_compaction(
     } else {
         chosen.insert(HistoryCompaction::KEY.to_owned(), json!(setting));
     }
-    protect_answer(&mut record);
+    record.exclude_lossy_releases();
     Ok(Catalog::new(record))
 }

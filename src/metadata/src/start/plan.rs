@@ -10,7 +10,6 @@ use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
-use semver::Version;
 
 use crate::catalog::Catalog;
 use crate::catalog::duration::duration_text;
@@ -25,8 +24,7 @@ use crate::records::copy::{check_not_nested, confirm_not_nested};
 use crate::records::newer::check_not_newer;
 use crate::records::request::StoreReply;
 use crate::records::retention::expired_revision;
-use crate::records::{self, ReadError, RecordError, StoredState, outages, sizes};
-use crate::start::compaction::protect_answer;
+use crate::records::{self, ReadError, RecordError, StoredState, outages};
 use crate::start::environment::Environment;
 use crate::start::error::StartError;
 use crate::start::resize::resize;
@@ -35,10 +33,6 @@ use crate::start::resize::resize;
 /// before it changes a shared store, so that it does not act on a record that is about to be
 /// repaired.
 pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
-
-/// The first release that keeps size records of both versions. Each earlier one knows only one
-/// version, and deletes the other as damaged, so it must not use a store that has both.
-const KEEPS_ALL_SIZE_RECORDS: Version = Version::new(0, 2, 0);
 
 /// The warning for an operator who raises the lease interval or the maximum skew. If an older copy
 /// of the store is put back, a driver can't see that, and would not wait long enough for the longer
@@ -166,10 +160,7 @@ impl Start {
         }
         notes.extend(settings.check_effects(&config)?);
         set_kind(&mut record, kind, &config);
-        if sizes::ends_with_earlier_version(store, time)? {
-            record.needs = record.needs.max(Some(KEEPS_ALL_SIZE_RECORDS));
-        }
-        protect_answer(&mut record);
+        record.exclude_lossy_releases();
         if settings.is_given(HistoryCompaction::KEY) && !store.is_shared() {
             notes
                 .push("`history-compaction` has no effect, because it is only for etcd".to_owned());

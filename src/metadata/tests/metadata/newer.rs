@@ -12,7 +12,7 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::{PrefixError, copy_cluster};
 use leasehold_metadata::records::outages::{self, OutageFilter};
-use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
+use leasehold_metadata::records::sizes::{self, SizeReport, SizeRequest};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_key};
 use leasehold_metadata::start::{StartError, Started, start_driver};
@@ -56,7 +56,7 @@ fn contains(store: &MemoryStore, content: &[u8]) -> bool {
 }
 
 fn report(store: &MemoryStore) -> Result<SizeReport, String> {
-    SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::ForCount(1))
+    SizeReport::read(store, SizeRequest::between(ClusterTime::ZERO, None))
         .map_err(|error| error.to_string())
 }
 

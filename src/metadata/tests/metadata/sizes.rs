@@ -10,7 +10,7 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
     self, BucketWidth, DamagedRange, FormatFigures, MERGED_BUCKET, ReportError, SizeReport,
-    SizeSummary, SizeSums, StoredBucket,
+    SizeRequest, SizeSummary, SizeSums, StoredBucket,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
@@ -89,8 +89,26 @@ pub fn pack_and_merge(store: &MemoryStore, pack_before: ClusterTime, merge_befor
     assert!(matches!(reply, StoreReply::Committed(_)), "{reply:?}");
 }
 
+/// A report that also lists the largest batch.
+fn read_report(
+    store: &MemoryStore,
+    since: ClusterTime,
+    until: Option<ClusterTime>,
+    width: BucketWidth,
+) -> Result<SizeReport, ReportError> {
+    SizeReport::read(
+        store,
+        SizeRequest {
+            since,
+            until,
+            width,
+            largest: 1,
+        },
+    )
+}
+
 fn report(store: &MemoryStore, by: Duration) -> SizeReport {
-    SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
+    read_report(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
 }
 
 fn single_size_records(store: &MemoryStore) -> Vec<SizeRecord> {
@@ -156,7 +174,7 @@ proptest! {
         }
         prop_assert_eq!(&sums, &SizeSums::of(&size_records));
 
-        let summary = SizeSummary::from(&sums);
+        let summary = SizeSummary::new(&sums, &[]);
         let stored: u64 = size_records.iter().map(|size_record| size_record.stored_bytes).sum();
         let parts = summary.bytes_by_purpose;
         prop_assert_eq!(summary.stored_bytes, stored);
@@ -211,7 +229,7 @@ proptest! {
             single_size_records(&store),
             sizes::read(&store, since, until, Some(limit)).unwrap(),
             sizes::read_page(&store, since, until, limit).unwrap(),
-            SizeReport::read(&store, since, until, BucketWidth::Fixed(MINUTE)).unwrap(),
+            read_report(&store, since, until, BucketWidth::Fixed(MINUTE)).unwrap(),
         );
         let before = read();
         pack_and_merge(&store, pack_before, ClusterTime::ZERO);
@@ -225,7 +243,7 @@ proptest! {
     ) {
         let store = store_of(size_records);
         merge(&store, START + HOUR.times(count % 2));
-        let chosen = SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(count)).unwrap();
+        let chosen = read_report(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(count)).unwrap();
         prop_assert!(chosen.buckets.len() as u64 <= count);
         prop_assert_eq!(&chosen, &report(&store, chosen.by));
     }
@@ -352,7 +370,7 @@ fn report_names_damage_before_and_after_it_is_packed_and_merged() {
                 assert_eq!((all.summary.rows, all.damaged), (4, Some(second_bucket)));
                 for (since, until) in [(START, Some(second_bucket.from)), (second_bucket.to, None)]
                 {
-                    let part = SizeReport::read(&store, since, until, BucketWidth::Fixed(HOUR));
+                    let part = read_report(&store, since, until, BucketWidth::Fixed(HOUR));
                     assert_eq!(part.unwrap().damaged, None);
                 }
             };
@@ -433,7 +451,7 @@ fn range_that_ends_inside_merged_rows_says_what_it_covers() {
     let covered = |since: u32, until: u32| {
         let (since, until) = (START + since * MINUTE, START + until * MINUTE);
         let width = BucketWidth::Fixed(MINUTE);
-        let report = SizeReport::read(&store, since, Some(until), width).unwrap();
+        let report = read_report(&store, since, Some(until), width).unwrap();
         let minute = |time: ClusterTime| (time - START).as_secs() / 60;
         let merged = report
             .merged
@@ -461,7 +479,7 @@ fn too_narrow_and_too_many_buckets_are_refused() {
         };
         store.invoke(transaction).unwrap();
     }
-    let read = |by| SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::Fixed(by));
+    let read = |by| read_report(&store, ClusterTime::ZERO, None, BucketWidth::Fixed(by));
     assert!(matches!(read(Duration::ZERO), Err(ReportError::TooNarrow)));
     assert!(matches!(
         read(Duration::from_secs(1)),
@@ -500,7 +518,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     for expected in ["the key has another time", "may count twice", "leases"] {
         assert!(findings.contains(expected), "{findings}");
     }
-    let read = || SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(1));
+    let read = || SizeReport::read(&store, SizeRequest::between(ClusterTime::ZERO, None));
     assert_eq!(read().unwrap().summary.rows, 30);
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).summary.rows, 30);

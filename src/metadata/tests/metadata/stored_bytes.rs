@@ -187,7 +187,7 @@ fn earlier_buckets_keep_their_figures() {
     ] {
         let value = hex::decode(value).unwrap();
         let bucket = StoredBucket::decode(&value).unwrap();
-        let summary = SizeSummary::from(&bucket.sums);
+        let summary = SizeSummary::new(&bucket.sums, &[]);
         let per_day = summary.stored_bytes_per_day.unwrap() as u64;
         assert_eq!([summary.rows, summary.stored_bytes, per_day], counts);
         for (index, (format, figures)) in summary.formats.iter().enumerate() {

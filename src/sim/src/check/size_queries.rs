@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
+use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport, SizeRequest};
 use leasehold_metastorage::store::Metastorage;
 use serde_json::{Value, json};
 
@@ -43,13 +43,11 @@ pub(crate) fn check(
     batches: &[&LoggedBatch],
     damage: &SizeRecordDamage,
 ) -> Result<usize, CheckFailure> {
-    let report = SizeReport::read(
-        store,
-        ClusterTime::ZERO,
-        None,
-        BucketWidth::ForCount(PARTS as u64),
-    )
-    .map_err(unreadable)?;
+    let request = SizeRequest {
+        width: BucketWidth::ForCount(PARTS as u64),
+        ..SizeRequest::between(ClusterTime::ZERO, None)
+    };
+    let report = SizeReport::read(store, request).map_err(unreadable)?;
     check_report(&report, batches)?;
     check_damage(&report, damage)?;
     let merged = report
@@ -67,10 +65,11 @@ pub(crate) fn check(
         let width = BucketWidth::Fixed(
             Duration::from_secs(1) + ((until - since) / PARTS as u32).floor_millis(),
         );
-        check_report(
-            &SizeReport::read(store, since, Some(until), width).map_err(unreadable)?,
-            part,
-        )?;
+        let request = SizeRequest {
+            width,
+            ..SizeRequest::between(since, Some(until))
+        };
+        check_report(&SizeReport::read(store, request).map_err(unreadable)?, part)?;
         check_size_records(
             &sizes::read(store, since, Some(until), None).map_err(unreadable)?,
             part,
@@ -168,6 +167,10 @@ fn check_report(report: &SizeReport, batches: &[&LoggedBatch]) -> CheckResult {
         &summary(batches),
         &json!(report.summary),
     )?;
+    if !report.summary.percentiles_are_estimates {
+        let expected = percentiles(batches);
+        check_fields("summary", batches, &expected, &json!(report.summary))?;
+    }
     let in_buckets: u64 = report.buckets.iter().map(|bucket| bucket.batches).sum();
     check_fields(
         "batches",
@@ -181,6 +184,7 @@ fn check_report(report: &SizeReport, batches: &[&LoggedBatch]) -> CheckResult {
             "batches": batches.len(),
             "leases": batches.iter().map(|batch| batch.leases).max(),
             "largest_bytes": batches.iter().map(|batch| batch.record_bytes).max(),
+            "largest": largest(batches),
             "stored_bytes": sum(batches, |batch| batch.stored_bytes),
             "record_bytes": sum(batches, |batch| batch.record_bytes),
             "bookkeeping_bytes": sum(batches, |batch| batch.stored_bytes - batch.record_bytes),
@@ -240,6 +244,8 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
         },
         "mean_renewal_bytes": ratio(record_bytes(&renewals), renewals.len() as u64),
         "mean_stored_bytes": ratio(stored_bytes, batches.len() as u64),
+        "largest": largest(batches),
+        "busiest_second": busiest_second(batches),
         "ratio": ratio(naive_bytes, stored_bytes),
         "rate_period_ms": period_ms,
         "batches_per_day": per_day(|_| 1),
@@ -249,6 +255,37 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
         "first": end(first, whole.first()),
         "last": end(last, whole.last()),
     })
+}
+
+/// The first of the largest batches.
+fn largest(batches: &[&LoggedBatch]) -> Value {
+    let largest = batches.iter().rev().max_by_key(|batch| batch.record_bytes);
+    json!(largest.map(|batch| json!({
+        "time": batch.time.millis(),
+        "revision": batch.revision,
+        "record_bytes": batch.record_bytes,
+        "stored_bytes": batch.stored_bytes,
+    })))
+}
+
+fn busiest_second(batches: &[&LoggedBatch]) -> Value {
+    let second = |batch: &LoggedBatch| batch.time.millis() / 1_000 * 1_000;
+    let seconds = batches.chunk_by(|a, b| second(a) == second(b));
+    let seconds =
+        seconds.map(|batches| (second(batches[0]), sum(batches, |batch| batch.stored_bytes)));
+    let busiest = seconds.rev().max_by_key(|(_, bytes)| *bytes);
+    json!(busiest.map(|(time, bytes)| json!({ "time": time, "stored_bytes": bytes })))
+}
+
+/// The smallest sizes that half of the batches, and 99 % of them, don't exceed.
+fn percentiles(batches: &[&LoggedBatch]) -> Value {
+    let mut sizes: Vec<_> = batches.iter().map(|batch| batch.record_bytes).collect();
+    sizes.sort_unstable();
+    let covering = |percent: usize| {
+        let is_enough = |index: &usize| 100 * (index + 1) >= percent * sizes.len();
+        (0..sizes.len()).find(is_enough).map(|index| sizes[index])
+    };
+    json!({ "median_bytes": covering(50), "p99_bytes": covering(99).filter(|_| sizes.len() >= 100) })
 }
 
 fn form_of(batch: &LoggedBatch) -> &'static str {

@@ -22,6 +22,7 @@
 //! * `leaders`: which replica leads each group, as in Ignite;
 //! * `voters`: the nodes that run the store and the drivers, as in Ignite;
 //! * [`outcomes`]: which operations of the scenario have really happened;
+//! * `ongoing`: which operations can still show in the leases;
 //! * `clients`: requests to the leaseholders;
 //! * [`serving`] and [`outages`]: what the nodes really serve, and the outages that follow from it.
 //!
@@ -56,6 +57,7 @@ mod leaders;
 mod lifecycle;
 mod mistakes;
 pub(crate) mod network;
+mod ongoing;
 pub mod operations;
 pub mod outages;
 pub mod outcomes;
@@ -102,6 +104,7 @@ use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::leaders::Leaders;
 use crate::cluster::network::{MessageCounts, Network};
+use crate::cluster::ongoing::OngoingOperations;
 use crate::cluster::outcomes::Outcomes;
 use crate::cluster::process::{
     Mailbox, NodeProcess, ProcessClock, SimulatedDriver, StoreProcess, node_index,
@@ -158,6 +161,7 @@ pub struct Cluster {
     leaders: Leaders,
     voters: Voters,
     outcomes: Outcomes,
+    ongoing: OngoingOperations,
     /// Draws the ids of the commands that the simulated operator sends.
     command_ids: SplitMix64,
     /// For each command that has no answer yet, the index of the driver to which it was sent.
@@ -268,6 +272,7 @@ impl Cluster {
             store: StoreProcess::default(),
             voters: Voters::new(scenario, &names),
             outcomes: Outcomes::default(),
+            ongoing: OngoingOperations::default(),
             names,
             nodes,
             drivers,

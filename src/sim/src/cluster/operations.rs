@@ -45,6 +45,21 @@ pub(super) enum Effect {
 impl Cluster {
     /// Starts an operation now, and schedules its end if it has one.
     pub(super) fn run_operation(&mut self, operation: &Operation) -> Effect {
+        let effect = self.start_effect(operation);
+        let end = match effect {
+            Effect::Until(end) => end,
+            _ => self.ctx.now,
+        };
+        self.ongoing.add(&self.ctx, operation.action, end);
+        effect
+    }
+
+    /// The kinds of operations that can still show in the leases, newest first.
+    pub fn ongoing_operations(&self) -> impl Iterator<Item = Action> {
+        self.ongoing.at(self.ctx.now)
+    }
+
+    fn start_effect(&mut self, operation: &Operation) -> Effect {
         // If a node's clock jumps forward, its leases can expire at once. The next `update_serving`
         // computes from the new clock when they expired, which gives a time in the past, though
         // never before the previous update. So update right before the jump, or the outage would

@@ -1,46 +1,59 @@
-//! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, or by
-//! table.
+//! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, by
+//! table, or beside those of another run.
 //!
 //! The figures come from the size records that are stored with the batches, so they outlive the
 //! batches. A *row* in these modules is the size record of a single batch. After a day by default,
 //! such records are *merged* into sums of 10 minutes. A *bucket* is the sum of all batches in a
 //! span of time.
 
+mod baseline;
+mod export;
+mod page;
+mod peaks;
 mod source;
 mod tables;
 mod text;
 
-use std::io::{self, Write};
 use std::num::NonZero;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::outages::OutagesQuery;
-use leasehold_daemon::server::api::sizes::parse_width;
+use leasehold_daemon::server::api::sizes::{MAX_LARGEST, parse_width};
 use leasehold_daemon::server::api::table_sizes::TableSizesQuery;
 use leasehold_format::model::ids::ObjectId;
-use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{
-    BucketWidth, DamagedRange, MergedRange, SizeReport, SizeSummary,
+    BucketWidth, DamagedRange, MergedRange, SizeReport, SizeRequest, SizeSummary,
 };
 use leasehold_text::size_records;
 use leasehold_text::time::PastTime;
 
+use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
-use crate::output::{
-    CommandError, counted, print, print_with, utc, warn, write_json, write_json_array,
-};
+use crate::args::threshold::Threshold;
+use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
+use crate::output_file;
 use crate::query::range::TimeRangeArgs;
+use crate::query::sizes::baseline::Comparison;
+use crate::query::sizes::baseline::run::Run;
+use crate::query::sizes::export::{RowExport, write_report_json};
 use crate::query::{Source, SourceArgs};
 
-/// Maximum number of batches, buckets or tables in the default output, so that it has at most 24
-/// lines.
-const MAX_ROWS: u64 = 10;
+/// Maximum number of batches or buckets in the default output, so that it has at most 24 lines.
+const MAX_ROWS: u64 = 5;
+
+/// Maximum number of intervals in the default output of `--baseline`.
+const MAX_INTERVALS: u64 = 8;
+
+/// Maximum number of tables in the default output of `--by table`.
+const MAX_TABLES: usize = 10;
 
 /// Maximum number of batches or buckets with `--all`.
 const MAX_ROWS_OF_ALL: u64 = 100;
@@ -52,8 +65,12 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 ///
 /// The first line compares everything that was stored with the naive format. The first table shows
 /// how large the batches would be if each were stored whole as naive, compact or columnar, and how
-/// long the average batch takes to encode and to decode. The second table shows the sizes over
-/// time, including earlier runs.
+/// long the average batch takes to encode and to decode. The next paragraph names the largest
+/// batch and its cause. The second table shows the sizes over time, including earlier runs, with
+/// the largest batch and the median and slowest commit of each row.
+///
+/// The size of a batch is that of its snapshot or delta. The busiest second counts all that was
+/// stored with its batches.
 ///
 /// "Stored" counts all keys and values that were written up to the last batch. Besides the batches
 /// and their headers, these are heartbeats, outages, the size records from which this report is
@@ -68,17 +85,24 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// was stopped, and the batches up to the first renewal after each start. It is no forecast: for
 /// that, use `leasehold plan`.
 ///
-/// The times don't include the store. They are medians of samples, which are measured as in
-/// `leasehold compare`. By default, a run stores a sample each minute. Above --speed 25, it stores
-/// at least one in each simulated hour.
+/// The times of the formats don't include the store. They are medians of samples, which are
+/// measured as in `leasehold compare`. By default, a run stores a sample each minute. Above --speed
+/// 25, it stores at least one in each simulated hour.
 ///
-/// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To
-/// keep them longer, set retain-sizes in the cluster's --config file.
+/// The store keeps the median and the slowest commit of each minute. A median over any other time
+/// is therefore marked ≈, and a slowest commit is marked ≥ if a slower one is possible.
+///
+/// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes,
+/// which keep their largest batch. To keep all of them longer, set retain-sizes in the cluster's
+/// --config file.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
     leasehold sizes --since 2026-03-20 --until 2026-03-21 --by 1h\n  \
-    leasehold sizes --last 100\n  \
+    leasehold sizes --since 12h --largest 5\n  \
+    leasehold sizes --since 5m --last 100\n  \
+    leasehold sizes --html sizes.html\n  \
+    leasehold sizes --baseline before.json --fail-above 5%\n  \
     leasehold sizes --by table\n  \
     leasehold sizes table/7 --revision 1200\n  \
     leasehold sizes --since 1h --csv > sizes.csv\n  \
@@ -91,12 +115,12 @@ pub(crate) struct Sizes {
     source: SourceArgs,
     /// Add up the batches in buckets of this duration, for example 10m, 1h or 1d. Buckets are
     /// counted from 1970-01-01 UTC, so weeks begin on Thursday. `--by table` instead shows the
-    /// largest tables of the latest batch
+    /// largest tables of the latest batch of the range
     #[arg(long, value_name = "DURATION|table", value_parser = parse_grouping)]
     by: Option<Grouping>,
     /// Show the sizes by table for the batch at this revision. This works only as long as the
     /// store keeps that history
-    #[arg(long, value_name = "R", value_parser = parse_revision)]
+    #[arg(long, value_name = "R", value_parser = parse_revision, conflicts_with_all = ["since", "until"])]
     revision: Option<u64>,
     #[command(flatten)]
     range: TimeRangeArgs,
@@ -104,10 +128,31 @@ pub(crate) struct Sizes {
     #[arg(
         long,
         value_name = "N",
-        conflicts_with_all = ["since", "by"],
+        conflicts_with_all = ["by", "largest", "html", "baseline"],
         value_parser = clap::value_parser!(u64).range(1..=1_000_000)
     )]
     last: Option<u64>,
+    /// List the N largest batches of the range, and say why each is so large
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=MAX_LARGEST as u64)
+    )]
+    largest: Option<u64>,
+    /// Compare with another run: its data directory, or a file that --json has printed. The runs
+    /// are aligned by the time since their first batches
+    #[arg(long, value_name = "DIR|FILE", conflicts_with_all = ["largest", "html", "wide"])]
+    baseline: Option<PathBuf>,
+    /// Exit with code 1 if the stored bytes or the largest batch exceed those of the baseline by
+    /// more than this, for example 5%
+    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Threshold::parse)]
+    fail_above: Option<Threshold>,
+    /// Also write an HTML page with charts and the largest batches
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Let --html replace an existing file
+    #[arg(long, hide_short_help = true, requires = "html")]
+    force: bool,
     /// Show more rows, what the bytes were written for, and the space on disk. With --by table,
     /// list all tables
     #[arg(long)]
@@ -139,28 +184,186 @@ fn parse_grouping(text: &str) -> Result<Grouping, SettingError> {
 }
 
 impl Sizes {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        if self.table.is_some() || self.by == Some(Grouping::Table) {
-            self.print_by_table()
-        } else if self.revision.is_some() {
-            let why = "--revision selects the batch for sizes by table: add --by table, or a table such as table/7";
-            Err(CommandError::Usage(why.to_owned()))
+    /// Whether the exit code says nothing but that the figures could be read.
+    pub(crate) const fn is_listing(&self) -> bool {
+        self.fail_above.is_none()
+    }
+
+    pub(crate) fn run(self, files: &NamedFiles) -> Result<(), CommandError> {
+        let is_by_table = self.table.is_some() || self.by == Some(Grouping::Table);
+        self.check_flags(is_by_table)?;
+        if let Some(file) = &self.html {
+            output_file::check(file, self.force, &files.except(&["html"]))?;
+        }
+        let source = self.source.open()?;
+        let (since, until) = if self.range.is_unlimited() {
+            (ClusterTime::ZERO, None)
         } else {
-            self.print_over_time()
+            self.range.resolve(newest_time(&source)?)?
+        };
+        let range = SizeRequest::between(since, until);
+        if let Some(file) = &self.html {
+            self.write_page(file, &source, range)?;
+        }
+        if is_by_table {
+            self.print_by_table(&source, range)
+        } else if let Some(baseline) = &self.baseline {
+            self.print_comparison(baseline, source, range)
+        } else if let Some(count) = self.last {
+            self.print_last(&source, count as usize, range)
+        } else if let Some(count) = self.largest {
+            self.print_largest(&source, count as usize, range)
+        } else {
+            self.print_over_time(&source, range)
         }
     }
 
-    fn print_by_table(&self) -> Result<(), CommandError> {
-        let has_width = matches!(self.by, Some(Grouping::Time(_)));
-        if has_width || !self.range.is_unlimited() || self.last.is_some() || self.wide {
-            let why = "sizes by table are those of one batch: choose it with --revision, and leave out --since, --until, \
-                       --last, --wide and --by DURATION";
-            return Err(CommandError::Usage(why.to_owned()));
+    /// Refuses the combinations of flags that depend on the value of `--by`.
+    fn check_flags(&self, is_by_table: bool) -> Result<(), CommandError> {
+        let is_over_time = self.width().is_some()
+            || self.last.is_some()
+            || self.largest.is_some()
+            || self.baseline.is_some()
+            || self.html.is_some()
+            || self.wide;
+        let why = if is_by_table && is_over_time {
+            "sizes by table are those of one batch: choose it with --revision or --until, and leave \
+             out --last, --largest, --baseline, --html, --wide and --by DURATION"
+        } else if !is_by_table && self.revision.is_some() {
+            "--revision selects the batch for sizes by table: add --by table, or a table such as table/7"
+        } else if self.largest.is_some() && self.width().is_some() && self.html.is_none() {
+            "--largest lists single batches, and --by adds them up: leave out one of the two"
+        } else {
+            return Ok(());
+        };
+        Err(CommandError::Usage(why.to_owned()))
+    }
+
+    /// The duration of `--by`.
+    const fn width(&self) -> Option<Duration> {
+        match self.by {
+            Some(Grouping::Time(width)) => Some(width),
+            _ => None,
         }
-        let sizes = self.source.open()?.ask(&TableSizesQuery {
-            revision: self.revision,
+    }
+
+    const fn max_rows(&self) -> u64 {
+        if self.all { MAX_ROWS_OF_ALL } else { MAX_ROWS }
+    }
+
+    /// Asks for `range` in the buckets of `--by`, or else in at most `max_buckets`.
+    fn in_buckets(&self, range: SizeRequest, max_buckets: u64) -> SizeRequest {
+        let default = BucketWidth::ForCount(max_buckets);
+        SizeRequest {
+            width: self.width().map_or(default, BucketWidth::Fixed),
+            ..range
+        }
+    }
+
+    fn write_page(
+        &self,
+        file: &Path,
+        source: &Source,
+        range: SizeRequest,
+    ) -> Result<(), CommandError> {
+        let largest = self
+            .largest
+            .map_or(page::LISTED_BATCHES, |count| count as usize);
+        let report = source.size_report(SizeRequest {
+            largest,
+            ..self.in_buckets(range, page::MAX_BUCKETS)
+        })?;
+        if report.summary.rows == 0 {
+            let why = "no batch is stored in this range, so the page is not written";
+            return Err(CommandError::with_context(file.display(), why));
+        }
+        output_file::write(file, page::to_html(&report, largest).as_bytes(), self.force)
+    }
+
+    fn print_comparison(
+        &self,
+        path: &Path,
+        source: Source,
+        range: SizeRequest,
+    ) -> Result<(), CommandError> {
+        let baseline = Run::open(path)?.ok_or_else(|| {
+            CommandError::with_context(path.display(), "the baseline has no batches")
+        })?;
+        let current = Run::of_store(source, range.since, range.until)?.ok_or_else(|| {
+            CommandError::Failed(
+                "no batch is stored in this range, so there is nothing to compare".to_owned(),
+            )
+        })?;
+        for (name, run) in [("the baseline", &baseline), ("this run", &current)] {
+            if run.is_incomplete {
+                warn(format_args!(
+                    "the figures of {name} lack batches whose size records were damaged"
+                ));
+            }
+        }
+        let comparison = Comparison::of(
+            &baseline,
+            &current,
+            self.width(),
+            self.max_rows().max(MAX_INTERVALS),
+        )?;
+        let printed = print_with(|out| {
+            if self.json {
+                write_json(out, &comparison)
+            } else if self.csv {
+                baseline::text::write_csv(out, &comparison)
+            } else {
+                baseline::text::write_text(out, &comparison)
+            }
+        });
+        if let Some(threshold) = self.fail_above {
+            comparison.check(threshold)?;
+        }
+        printed
+    }
+
+    fn print_largest(
+        &self,
+        source: &Source,
+        count: usize,
+        range: SizeRequest,
+    ) -> Result<(), CommandError> {
+        let report = source.size_report(SizeRequest {
+            largest: count,
+            ..range
+        })?;
+        warn_if_range_is_exceeded(&report, range);
+        let note = peaks::describe_gaps_in_list(&report, count);
+        if self.json {
+            let formats = format_sizes(source);
+            print_with(|out| write_report_json(out, &report, formats.as_ref()))?;
+        } else if self.csv {
+            print_with(|out| size_records::write_largest_csv(out, &report.largest))?;
+        } else if report.largest.is_empty() {
+            self.print_result(source, &report.summary)?;
+        } else {
+            print_with(|out| peaks::write_list(out, &report))?;
+        }
+        match note {
+            Some(note) if self.is_text() => print(&paragraph(&note))?,
+            Some(note) => warn(note),
+            None => {}
+        }
+        self.print_damage(report.damaged)
+    }
+
+    fn print_by_table(&self, source: &Source, range: SizeRequest) -> Result<(), CommandError> {
+        let revision = if self.range.is_unlimited() {
+            self.revision
+        } else {
+            let last = source.last_size_records(1, range.since, range.until)?.pop();
+            let why = "the store has no batch of this range: choose a later one";
+            Some(last.ok_or(CommandError::Failed(why.to_owned()))?.revision)
+        };
+        let sizes = source.ask(&TableSizesQuery {
+            revision,
             table: self.table,
-            limit: NonZero::new(MAX_ROWS as usize).filter(|_| self.is_text() && !self.all),
+            limit: NonZero::new(MAX_TABLES).filter(|_| self.is_text() && !self.all),
         })?;
         print_with(|out| {
             if self.json {
@@ -173,55 +376,45 @@ impl Sizes {
         })
     }
 
-    fn print_over_time(&self) -> Result<(), CommandError> {
-        let source = self.source.open()?;
-        let (since, until) = if self.range.is_unlimited() {
-            (ClusterTime::ZERO, None)
-        } else {
-            self.range.resolve(newest_time(&source)?)?
-        };
-        if let Some(last) = self.last {
-            return self.print_last(&source, last as usize, until);
-        }
-        let max_rows = if self.all { MAX_ROWS_OF_ALL } else { MAX_ROWS };
-        let width = match self.by {
-            Some(Grouping::Time(width)) => BucketWidth::Fixed(width),
-            _ => BucketWidth::ForCount(max_rows),
-        };
-        let report = source.size_report(since, until, width)?;
+    fn print_over_time(&self, source: &Source, range: SizeRequest) -> Result<(), CommandError> {
+        let report = source.size_report(self.in_buckets(range, self.max_rows()))?;
         let has_sums = self.by.is_some() || !self.csv;
-        if let Some(merged) = report.merged.filter(|_| has_sums) {
-            warn_if_range_is_exceeded(merged, since, until);
+        if has_sums {
+            warn_if_range_is_exceeded(&report, range);
         }
-        let is_long = report.summary.rows > max_rows || report.merged.is_some();
+        let is_long = report.summary.rows > self.max_rows() || report.merged.is_some();
         if self.by.is_some() || (self.is_text() && is_long) {
-            self.print_buckets(&source, &report)?;
+            self.print_buckets(source, &report)?;
         } else {
-            self.print_rows(&source, since, &report)?;
+            self.print_rows(source, range.since, &report)?;
         }
         self.print_damage(report.damaged)
     }
 
-    /// Prints the size records of the newest `count` batches before `until`.
+    /// Prints the size records of the newest `count` batches of a range.
     fn print_last(
         &self,
         source: &Source,
         count: usize,
-        until: Option<ClusterTime>,
+        range: SizeRequest,
     ) -> Result<(), CommandError> {
-        let rows = source.last_size_records(count, until)?;
+        let rows = source.last_size_records(count, range.since, range.until)?;
         // Also fetch the totals for the same time range, because they say whether size records are
         // missing because they were merged or damaged.
         let is_short = rows.len() < count;
         let since = match rows.first() {
             Some(first) if !is_short => first.time,
-            _ => ClusterTime::ZERO,
+            _ => range.since,
         };
-        let report = source.size_report(since, until, BucketWidth::ForCount(1))?;
+        let until = rows
+            .last()
+            .map(|last| last.time + MILLISECOND)
+            .or(range.until);
+        let report = source.size_report(SizeRequest::between(since, until))?;
         if let Some(merged) = report.merged.filter(|_| is_short) {
             warn_of_merged_rows(merged);
         }
-        let summary = SizeSummary::of(&rows);
+        let summary = summary_of_rows(source, &rows, &report)?;
         if self.is_text() {
             self.print_row_table(source, &rows, &summary)?;
         } else {
@@ -230,9 +423,9 @@ impl Sizes {
             let report = SizeReport {
                 summary,
                 merged: None,
-                ..report
+                ..report.clone()
             };
-            export.finish(source, &report)?;
+            export.finish(&report, || format_sizes(source))?;
         }
         self.print_damage(report.damaged)
     }
@@ -295,7 +488,7 @@ impl Sizes {
         if let Some(merged) = report.merged.filter(|_| self.csv) {
             warn_of_merged_rows(merged);
         }
-        export.finish(source, report)
+        export.finish(report, || format_sizes(source))
     }
 
     fn print_row_table(
@@ -312,7 +505,7 @@ impl Sizes {
     fn print_buckets(&self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
         if self.json {
             let formats = format_sizes(source);
-            return print_with(|out| write_bucket_json(out, report, formats.as_ref()));
+            return print_with(|out| write_report_json(out, report, formats.as_ref()));
         }
         if self.csv {
             if let Some(note) = text::describe_wider_buckets(report) {
@@ -394,12 +587,36 @@ fn format_sizes(source: &Source) -> Option<Formats> {
     }
 }
 
+/// The summary of exactly these size records. `report` covers at least their time.
+///
+/// The size records from an instance lack the facts that explain a batch, and the times of
+/// commits. So those come from a report.
+fn summary_of_rows(
+    source: &Source,
+    rows: &[SizeRecord],
+    report: &SizeReport,
+) -> Result<SizeSummary, CommandError> {
+    if report.summary.rows == rows.len() as u64 {
+        return Ok(report.summary.clone());
+    }
+    let mut summary = SizeSummary::of(rows);
+    if let Some((first, last)) = summary.first_time.zip(summary.last_time) {
+        let report = source.size_report(SizeRequest::between(first, Some(last + MILLISECOND)))?;
+        let revision = |summary: &SizeSummary| summary.largest.as_ref()?.revision;
+        if revision(&report.summary) == revision(&summary) {
+            summary.largest = report.summary.largest;
+        }
+        summary.commits = report.summary.commits;
+    }
+    Ok(summary)
+}
+
 /// Time of the newest batch, or the Unix epoch if there is none.
 fn newest_time(source: &Source) -> Result<ClusterTime, CommandError> {
-    if let Some(row) = source.last_size_records(1, None)?.pop() {
+    if let Some(row) = source.last_size_records(1, ClusterTime::ZERO, None)?.pop() {
         return Ok(row.time);
     }
-    let merged = source.size_report(ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
+    let merged = source.size_report(SizeRequest::between(ClusterTime::ZERO, None))?;
     Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }
 
@@ -411,7 +628,10 @@ fn warn_of_merged_rows(merged: MergedRange) {
     ));
 }
 
-fn warn_if_range_is_exceeded(merged: MergedRange, since: ClusterTime, until: Option<ClusterTime>) {
+fn warn_if_range_is_exceeded(report: &SizeReport, SizeRequest { since, until, .. }: SizeRequest) {
+    let Some(merged) = report.merged else {
+        return;
+    };
     let from = (merged.first_time < since).then(|| format!("from {}", utc(merged.first_time)));
     let to = until.filter(|until| merged.last_time >= *until);
     let to = to.map(|_| format!("until {}", utc(merged.last_time)));
@@ -422,77 +642,4 @@ fn warn_if_range_is_exceeded(merged: MergedRange, since: ClusterTime, until: Opt
             ends.join(" ")
         ));
     }
-}
-
-/// Prints size records as JSON or CSV, page by page as they are read.
-struct RowExport {
-    is_json: bool,
-    /// The number of size records printed so far.
-    rows: u64,
-}
-
-impl RowExport {
-    fn begin(is_json: bool) -> Result<Self, CommandError> {
-        if is_json {
-            print("{\"rows\":[")?;
-        } else {
-            print(&size_records::csv_header())?;
-        }
-        Ok(Self { is_json, rows: 0 })
-    }
-
-    fn write(&mut self, rows: &[SizeRecord]) -> Result<(), CommandError> {
-        let is_first_page = self.rows == 0;
-        self.rows += rows.len() as u64;
-        print_with(|out| {
-            if self.is_json {
-                size_records::write_json_elements(out, rows, is_first_page)
-            } else {
-                size_records::write_csv(out, rows)
-            }
-        })
-    }
-
-    fn finish(self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
-        if !self.is_json {
-            return Ok(());
-        }
-        let formats = format_sizes(source);
-        print_with(|out| {
-            write!(out, "\n]")?;
-            write_json_end(out, report, formats.as_ref())
-        })
-    }
-}
-
-/// Writes the same JSON as `GET /v1/sizes`, with one bucket per line. The additional field
-/// `formats` has the response of `GET /v1/formats`.
-fn write_bucket_json(
-    out: &mut impl Write,
-    report: &SizeReport,
-    formats: Option<&Formats>,
-) -> io::Result<()> {
-    write!(out, "{{\"by_ms\":{},\"buckets\":", report.by.millis())?;
-    write_json_array(out, &report.buckets)?;
-    write_json_end(out, report, formats)
-}
-
-fn write_json_end(
-    out: &mut impl Write,
-    report: &SizeReport,
-    formats: Option<&Formats>,
-) -> io::Result<()> {
-    write!(out, ",\"formats\":{}", serde_json::to_string(&formats)?)?;
-    write!(
-        out,
-        ",\"summary\":{}",
-        serde_json::to_string(&report.summary)?
-    )?;
-    if let Some(merged) = report.merged {
-        write!(out, ",\"merged\":{}", serde_json::to_string(&merged)?)?;
-    }
-    if let Some(damaged) = report.damaged {
-        write!(out, ",\"damaged\":{}", serde_json::to_string(&damaged)?)?;
-    }
-    writeln!(out, "}}")
 }

@@ -10,30 +10,26 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records;
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{BucketWidth, SizeReport};
+use leasehold_metadata::records::sizes::{BucketWidth, SizeReport, SizeRequest};
 use leasehold_text::time::PastTime;
 
 use crate::output::CommandError;
 use crate::query::{Source, read_error};
 
 impl Source {
-    /// The totals of the batches in a time range, in buckets of `width`. They include old batches
+    /// The totals of the batches in a time range. They include old batches
     /// whose size records have been merged into sums.
-    pub(crate) fn size_report(
-        &self,
-        since: ClusterTime,
-        until: Option<ClusterTime>,
-        width: BucketWidth,
-    ) -> Result<SizeReport, CommandError> {
-        let (by, max_buckets) = match width {
+    pub(crate) fn size_report(&self, request: SizeRequest) -> Result<SizeReport, CommandError> {
+        let (by, max_buckets) = match request.width {
             BucketWidth::Fixed(by) => (Some(by.millis().to_string()), None),
             BucketWidth::ForCount(count) => (None, NonZero::new(count)),
         };
         self.ask(&SizesQuery {
-            since: Some(PastTime::At(since)),
-            until: until.map(PastTime::At),
+            since: Some(PastTime::At(request.since)),
+            until: request.until.map(PastTime::At),
             by,
             max_buckets,
+            largest: NonZero::new(request.largest),
         })
     }
 
@@ -54,24 +50,27 @@ impl Source {
         &self,
         until: ClusterTime,
     ) -> Result<Option<SizeRecord>, CommandError> {
-        Ok(self.last_size_records(1, Some(until))?.pop())
+        Ok(self
+            .last_size_records(1, ClusterTime::ZERO, Some(until))?
+            .pop())
     }
 
-    /// The size records of the newest `count` batches before `until`, oldest first. Old size
-    /// records that have been merged into sums are not included.
+    /// The size records of the newest `count` batches from `since` until before `until`, oldest
+    /// first. Old size records that have been merged into sums are not included.
     pub(super) fn last_size_records(
         &self,
         count: usize,
+        since: ClusterTime,
         until: Option<ClusterTime>,
     ) -> Result<Vec<SizeRecord>, CommandError> {
         if count <= MAX_ROWS {
             let last = NonZero::new(count);
-            let since = None;
+            let since = Some(PastTime::At(since));
             let until = until.map(PastTime::At);
             return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
         }
         let mut rows = Vec::new();
-        self.for_each_size_page(ClusterTime::ZERO, until, |page| {
+        self.for_each_size_page(since, until, |page| {
             rows.extend(page);
             rows.drain(..rows.len().saturating_sub(count));
             Ok(())

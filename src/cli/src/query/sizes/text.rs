@@ -19,12 +19,12 @@ use crate::output::{
     Table, bytes, count, counted, decimal, renewals_among_them, rounded_micros, short_duration,
     table, utc, utc_seconds, wrapped_text,
 };
-use crate::stored_text::{TIMES_NOTE, describe_stored};
+use crate::query::sizes::peaks::{self, estimate_mark, size};
+use crate::stored_text::describe_stored;
 
 const LINE_WIDTH: usize = 80;
 
-/// The minimum width of the bars. If the other columns leave less room, the lines get longer than
-/// [`LINE_WIDTH`].
+/// The bars are left out if the other columns leave less room than this.
 const MIN_BAR_WIDTH: usize = 4;
 
 /// Writes an empty line and a table with one line for each size record. Writes nothing if there are
@@ -92,28 +92,48 @@ pub(super) fn write_buckets(
         by if by.is_multiple_of(1_000) => "2026-03-20 09:46:40".len(),
         _ => usize::MAX,
     };
-    let table = Table::of(buckets)
-        .left("from (UTC)", |bucket| {
-            utc(bucket.from).chars().take(time_width).collect()
-        })
-        .right("batches", |bucket| count(bucket.batches))
-        .right("leases", |bucket| count(bucket.leases))
-        .right("stored", |bucket| size(bucket.stored_bytes))
-        .right("naive", |bucket| size(bucket.naive_bytes))
-        .right("compact", |bucket| {
-            marked_size(bucket.formats[Format::Compact], 1.0)
-        })
-        .only_if(wide)
-        .right("columnar", |bucket| {
-            marked_size(bucket.formats[Format::Columnar], 1.0)
-        })
-        .only_if(wide)
-        .right("largest record", |bucket| size(bucket.largest_bytes))
-        .only_if(wide)
-        .right("bookkeeping", |bucket| size(bucket.bookkeeping_bytes))
-        .only_if(wide);
-    let used = table.text().lines().map(str::len).max().unwrap_or(0);
-    let bar_width = LINE_WIDTH.saturating_sub(used + 2).max(MIN_BAR_WIDTH);
+    let has_commits = buckets.iter().any(|bucket| bucket.commits.is_some());
+    let table_with = |has_leases| {
+        Table::of(buckets)
+            .left("from (UTC)", move |bucket| {
+                utc(bucket.from).chars().take(time_width).collect()
+            })
+            .right("batches", |bucket| count(bucket.batches))
+            .only_if(wide)
+            .right("leases", |bucket| count(bucket.leases))
+            .only_if(has_leases)
+            .right("stored", |bucket| size(bucket.stored_bytes))
+            .right("naive", |bucket| size(bucket.naive_bytes))
+            .right("compact", |bucket| {
+                marked_size(bucket.formats[Format::Compact], 1.0)
+            })
+            .only_if(wide)
+            .right("columnar", |bucket| {
+                marked_size(bucket.formats[Format::Columnar], 1.0)
+            })
+            .only_if(wide)
+            .right("bookkeeping", |bucket| size(bucket.bookkeeping_bytes))
+            .only_if(wide)
+            .right("largest", |bucket| size(bucket.largest_bytes))
+            .right("commit", |bucket| peaks::median_commit(bucket.commits))
+            .only_if(has_commits)
+            .right("slowest", |bucket| peaks::slowest_commit(bucket.commits))
+            .only_if(has_commits)
+    };
+    let width_of = |table: &Table<'_, SizeBucket>| {
+        let text = table.text();
+        text.lines()
+            .map(|line| line.chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let mut table = table_with(true);
+    let mut used = width_of(&table);
+    if used > LINE_WIDTH && !wide {
+        table = table_with(false);
+        used = width_of(&table);
+    }
+    let bar_width = LINE_WIDTH.saturating_sub(used + 2);
     // The bars show bytes per millisecond and not bytes, because old sizes are merged into sums of
     // 10 minutes, which can span more time than the other buckets.
     let rate = |bucket: &SizeBucket| {
@@ -121,6 +141,7 @@ pub(super) fn write_buckets(
     };
     let highest = buckets.iter().map(rate).fold(f64::MIN_POSITIVE, f64::max);
     let table = table.left("", |bucket| bar(rate(bucket) / highest, bar_width));
+    let table = table.only_if(bar_width >= MIN_BAR_WIDTH);
     writeln!(out)?;
     table.write(out)?;
     if let Some(note) = describe_wider_buckets(report) {
@@ -169,38 +190,30 @@ fn bar(fraction: f64, width: usize) -> String {
     bar
 }
 
-fn size(number: u64) -> String {
-    bytes(number as f64)
-}
-
 /// The size in a format times a factor, with a mark if it is an estimate.
 fn marked_size(figures: FormatFigures, factor: f64) -> String {
     let Some(number) = figures.bytes else {
         return "-".to_owned();
     };
-    let mark = if figures.is_estimate { "≈ " } else { "" };
+    let mark = estimate_mark(figures.is_estimate);
     format!("{mark}{}", bytes(number as f64 * factor))
 }
 
 /// A row of the table of formats.
 #[derive(Default)]
-struct FormatRow {
-    name: &'static str,
+pub(super) struct FormatRow {
+    pub name: &'static str,
     latest: String,
-    range: String,
-    per_day: String,
-    encode: String,
-    decode: String,
+    pub range: String,
+    pub per_day: String,
+    pub encode: String,
+    pub decode: String,
 }
 
-/// Writes the headline and the table of formats for at least one batch, in about 11 lines.
-pub(super) fn write_result(
-    out: &mut impl Write,
-    summary: &SizeSummary,
-    latest: Option<&Formats>,
-) -> io::Result<()> {
-    let ranges_per_day =
-        summary.naive_bytes_per_day.unwrap_or(0.0) / summary.naive_bytes.max(1) as f64;
+/// A row for each format, and one for all that was stored.
+pub(super) fn format_rows(summary: &SizeSummary, latest: Option<&Formats>) -> Vec<FormatRow> {
+    let naive_per_day = summary.naive_bytes_per_day;
+    let ranges_per_day = naive_per_day.map(|bytes| bytes / summary.naive_bytes.max(1) as f64);
     let dash = || "-".to_owned();
     let latest_in = |format: Format| *latest?.bytes.get(format.name())?;
     let mut rows = Vec::new();
@@ -214,7 +227,7 @@ pub(super) fn write_result(
             name: format.name(),
             latest: latest.map_or_else(dash, size),
             range: marked_size(figures, 1.0),
-            per_day: marked_size(figures, ranges_per_day),
+            per_day: ranges_per_day.map_or_else(dash, |factor| marked_size(figures, factor)),
             encode: figures.encode_us.map_or_else(dash, rounded_micros),
             decode: figures.decode_us.map_or_else(dash, rounded_micros),
         });
@@ -225,6 +238,17 @@ pub(super) fn write_result(
         per_day: summary.stored_bytes_per_day.map_or_else(dash, bytes),
         ..FormatRow::default()
     });
+    rows
+}
+
+/// Writes the headline, the table of formats and the peaks of at least one batch, in about 15
+/// lines.
+pub(super) fn write_result(
+    out: &mut impl Write,
+    summary: &SizeSummary,
+    latest: Option<&Formats>,
+) -> io::Result<()> {
+    let rows = format_rows(summary, latest);
     let has_times = summary.formats.has_times();
     let range = format!("in {}", period(summary));
     writeln!(out, "{}\n", describe_stored(summary, "in all"))?;
@@ -240,26 +264,22 @@ pub(super) fn write_result(
         .right("decode", |row| row.decode.clone())
         .only_if(has_times)
         .write(out)?;
-    write_method(out, summary)
+    writeln!(out, "{}", wrapped_text(&describe_method(summary)))?;
+    peaks::write_summary(out, summary)
 }
 
 /// Says how the figures in the table of formats were found.
-fn write_method(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
-    writeln!(
-        out,
-        "The first three rows assume whole batches. ≈ marks an estimate from samples."
-    )?;
-    if let Some(period) = summary.rate_period {
-        writeln!(
-            out,
-            "Per day is the mean of the {} in which the cluster was up and running.",
-            rounded_duration(period)
-        )?;
-    }
+pub(super) fn describe_method(summary: &SizeSummary) -> String {
+    let mut text = "The formats assume whole batches".to_owned();
     if summary.formats.has_times() {
-        writeln!(out, "{TIMES_NOTE}")?;
+        text += ", and their times are medians without a store";
     }
-    Ok(())
+    text += ". ≈ marks an estimate.";
+    if let Some(period) = summary.rate_period {
+        let period = rounded_duration(period);
+        text += &format!(" Per day is the mean of the {period} that the cluster ran.");
+    }
+    text
 }
 
 /// The time from the first batch to the last.
@@ -289,6 +309,9 @@ pub(super) fn write_details(
     disk_bytes: Option<u64>,
 ) -> io::Result<()> {
     writeln!(out, "\n{}", wrapped_text(&describe_batches(summary)))?;
+    if let Some(commits) = summary.commits {
+        writeln!(out, "{}", wrapped_text(&peaks::describe_commits(commits)))?;
+    }
     write!(out, "\n{}", purposes(summary))?;
     if let (Some(first), Some(last)) = (summary.first, summary.last) {
         write!(out, "\n{}", ends(first, last))?;
@@ -377,6 +400,7 @@ mod tests {
     use leasehold_format::model::hlc::HybridTimestamp;
     use leasehold_format::model::time::ClusterTime;
     use leasehold_metadata::records::request::{RecordKind, WriteCause};
+    use leasehold_metadata::records::sizes::CommitFigures;
 
     use super::*;
     use crate::output::assert_fits_80_columns;
@@ -427,6 +451,14 @@ mod tests {
             bookkeeping_bytes: 2_488_320,
             record_bytes: 175_431_874,
             formats: summary.formats,
+            largest: None,
+            commits: Some(CommitFigures {
+                median_us: 123_456.7,
+                median_is_estimate: true,
+                slowest_us: Some(123_456.7),
+                slowest_time: None,
+                slowest_is_lower_bound: true,
+            }),
         };
         let mut text = Vec::new();
         write_rows(&mut text, &rows, false).unwrap();
@@ -435,8 +467,10 @@ mod tests {
         for by in [30, 3_600, 86_400].map(Duration::from_secs) {
             let report = SizeReport {
                 by,
-                buckets: vec![bucket],
+                buckets: vec![bucket.clone()],
                 summary: summary.clone(),
+                largest: Vec::new(),
+                start: None,
                 merged: None,
                 damaged: None,
             };

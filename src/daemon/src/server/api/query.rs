@@ -3,7 +3,7 @@
 //! itself. Both ways use the same code, so they give the same answer.
 
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::records::sizes::{self, BucketWidth, ReportError, SizeReport};
+use leasehold_metadata::records::sizes::{self, ReportError, SizeReport, SizeRequest};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::PastTime;
 use serde::Serialize;
@@ -57,6 +57,6 @@ fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
     if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
         return Ok(row.time);
     }
-    let merged = SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
+    let merged = SizeReport::read(store, SizeRequest::between(ClusterTime::ZERO, None))?;
     Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }

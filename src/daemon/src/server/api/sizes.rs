@@ -1,6 +1,6 @@
 //! `GET /v1/sizes`: the sizes of the stored batches over time.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
 use axum::extract::State;
@@ -8,7 +8,9 @@ use axum::response::Response;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::records::sizes::{BucketWidth, MIN_BUCKET, ReportError, SizeReport};
+use leasehold_metadata::records::sizes::{
+    BucketWidth, MIN_BUCKET, ReportError, SizeReport, SizeRequest,
+};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
@@ -20,6 +22,9 @@ use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 
 const DEFAULT_BUCKETS: u64 = 100;
+
+/// Maximum length of the list of the largest batches.
+pub const MAX_LARGEST: usize = 10_000;
 
 /// The query of `GET /v1/sizes`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -40,6 +45,8 @@ pub struct SizesQuery {
     /// Without `by`: the server chooses a round width that gives at most this many buckets.
     /// Default: 100.
     pub max_buckets: Option<NonZeroU64>,
+    /// Also lists this number of the largest batches, at most 10,000.
+    pub largest: Option<NonZeroUsize>,
 }
 
 impl StoreQuery for SizesQuery {
@@ -64,13 +71,20 @@ impl StoreQuery for SizesQuery {
                 BucketWidth::ForCount(self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get))
             }
         };
+        let largest = self.largest.map_or(0, NonZeroUsize::get);
+        if largest > MAX_LARGEST {
+            return Err(ApiError::bad_request(
+                "largest: at most 10,000 batches are listed",
+            ));
+        }
         let (since, until) = resolve_time_range(store, self.since, self.until)?;
-        Ok(SizeReport::read(
-            store,
-            since.unwrap_or(ClusterTime::ZERO),
+        let request = SizeRequest {
+            since: since.unwrap_or(ClusterTime::ZERO),
             until,
             width,
-        )?)
+            largest,
+        };
+        Ok(SizeReport::read(store, request)?)
     }
 }
 

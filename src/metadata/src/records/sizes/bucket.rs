@@ -11,8 +11,11 @@ use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, checked, time_in_key
 use crate::records::sizes::bucket_numbers::{
     details, put_numbers, read_details, read_numbers, running, sizes, totals,
 };
+use crate::records::sizes::commits::{self, CommitWindow};
 use crate::records::sizes::earlier_buckets;
 use crate::records::sizes::layout::{AddedFields, LayoutError, STORED_FORMATS};
+use crate::records::sizes::peaks::Peaks;
+use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::samples::TimeSamples;
 use crate::records::sizes::sums::SizeSums;
 
@@ -27,6 +30,10 @@ const VERSION: u8 = 5;
 const STARTUP_FLAG: u8 = 1;
 const INCOMPLETE_FLAG: u8 = 2;
 
+/// The numbers of the added fields.
+const PEAKS_FIELD: i64 = 1;
+const COMMITS_FIELD: i64 = 2;
+
 /// Rounds a time down to the start of its 10 minutes, for which old size records are stored
 /// together.
 pub(super) fn bucket_start(time: ClusterTime) -> ClusterTime {
@@ -34,10 +41,13 @@ pub(super) fn bucket_start(time: ClusterTime) -> ClusterTime {
 }
 
 /// The sums of the size records of 10 minutes, as the store has them.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct StoredBucket {
     /// The sums.
     pub sums: SizeSums,
+    /// The times of commits that were stored with these size records. The first ones are usually
+    /// those of the 10 minutes before.
+    pub(super) commits: Vec<CommitWindow>,
     pub(super) added: AddedFields,
 }
 
@@ -45,12 +55,18 @@ impl From<SizeSums> for StoredBucket {
     fn from(sums: SizeSums) -> Self {
         Self {
             sums,
-            added: AddedFields::default(),
+            ..Self::default()
         }
     }
 }
 
 impl StoredBucket {
+    /// Adds a size record that is later than all those in the bucket.
+    pub(super) fn add(&mut self, size_record: &SizeRecord) {
+        self.sums.append(&size_record.into());
+        self.commits.extend(&size_record.commits);
+    }
+
     /// Decodes a stored value.
     ///
     /// # Errors
@@ -94,6 +110,12 @@ impl StoredBucket {
         for format in STORED_FORMATS {
             sums.formats[format].samples.encode(&mut value);
         }
+        if let Some(peaks) = sums.peaks.take() {
+            let start = bucket_start(sums.first.time);
+            self.added.add(PEAKS_FIELD, peaks.encode(start));
+        }
+        let commits = commits::encode(&self.commits, sums.last.time);
+        self.added.add(COMMITS_FIELD, commits);
         self.added.encode(&mut value);
         value
     }
@@ -104,20 +126,30 @@ impl StoredBucket {
     /// If the bytes are not valid or of a newer release, or the sums contradict each other.
     pub fn decode(value: &[u8]) -> Result<Self, LayoutError> {
         let mut reader = Reader::new(value);
-        let sums = match reader.u8("version")? {
+        let mut sums = match reader.u8("version")? {
             3 => earlier_buckets::read_version_3(&mut reader)?,
             4 => earlier_buckets::read_version_4(&mut reader)?,
             VERSION => read_fixed_part(&mut reader)?,
             version => return Err(LayoutError::Unknown("version", version)),
         };
-        let added = AddedFields::decode(&mut reader)?;
+        let mut added = AddedFields::decode(&mut reader)?;
+        let start = bucket_start(sums.first.time);
+        let peaks = added.take(PEAKS_FIELD, |reader| Peaks::decode(reader, start));
+        sums.peaks = peaks.or_else(|| earlier_buckets::estimate_peaks(&sums));
+        let commits = added.take(COMMITS_FIELD, |reader| {
+            commits::decode(reader, sums.last.time)
+        });
         let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);
         let is_consistent = purposes == sums.record_bytes()
             && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
             && sums.first.time <= sums.last.time;
         // A bucket has no batches only if all its size records were damaged.
         if is_consistent || sums == SizeSums::of_damaged() {
-            Ok(Self { sums, added })
+            Ok(Self {
+                sums,
+                commits: commits.unwrap_or_default(),
+                added,
+            })
         } else {
             Err(invalid(2, "sums", "they contradict each other").into())
         }

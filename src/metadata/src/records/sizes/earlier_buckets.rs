@@ -1,7 +1,8 @@
-//! Reads the buckets of versions 3 and 4.
+//! Reads the buckets of earlier releases.
 //!
-//! Both have the sums of the measured times instead of the single samples. The mean time of such a
-//! bucket becomes one sample, for a batch of its mean size.
+//! Versions 3 and 4 have the sums of the measured times instead of the single samples. The mean
+//! time of such a bucket becomes one sample, for a batch of its mean size. These versions have no
+//! peaks either, and neither has a bucket of version 5 from before release 0.4.0.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
@@ -9,7 +10,10 @@ use leasehold_format::codec::reader::Reader;
 use crate::records::sizes::bucket_numbers::{read_details, read_numbers, running, sizes, totals};
 use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::layout::STORED_FORMATS;
+use crate::records::sizes::peaks::{Peak, Peaks};
 use crate::records::sizes::samples::{TIME_UNITS_PER_MICRO, TimeSamples};
+use crate::records::sizes::seconds::Seconds;
+use crate::records::sizes::size_counts::SizeCounts;
 use crate::records::sizes::sums::{RunningSums, SizeSums};
 
 /// Reads a bucket of version 3 after its first byte. That version does not say when a process was
@@ -72,4 +76,26 @@ fn read_formats(
 
 fn mean_naive_bytes(sums: &SizeSums) -> u64 {
     sums.naive_bytes / sums.batches.max(1)
+}
+
+/// The peaks that follow from the sums of a bucket. Each batch is assumed to have the mean size of
+/// the whole batches or of the deltas. The busiest second has at least the largest batch. `None`
+/// if the bucket has no batches.
+pub(super) fn estimate_peaks(sums: &SizeSums) -> Option<Peaks> {
+    let mut sizes = SizeCounts::default();
+    sizes.is_estimate = true;
+    let deltas = sums.batches.saturating_sub(sums.whole.count);
+    for (bytes, batches) in [
+        (sums.whole.bytes, sums.whole.count),
+        (sums.delta_bytes, deltas),
+    ] {
+        sizes.add(bytes / batches.max(1), batches);
+    }
+    let (from, bytes) = (sums.first.time, sums.largest_bytes);
+    (sums.batches > 0).then(|| Peaks {
+        largest: Peak::OnlySize { from, bytes },
+        sizes,
+        seconds: Seconds::of_batch(from, bytes),
+        is_partly_unknown: true,
+    })
 }

@@ -5,9 +5,11 @@
 //! needs a new field number, but no new version.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, Format};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metastorage::store::Entry;
 use thiserror::Error;
 
@@ -43,14 +45,36 @@ impl LayoutError {
 /// Each field is stored as its number and its length, both varints, and then its content. The
 /// numbers ascend. A reader skips the fields that it does not know, but no merge may drop them.
 ///
-/// No number is assigned yet. Release 0.1.0 takes a value with any field for damaged, so a cluster
-/// must get a [`needs`](crate::catalog::record::ClusterRecord::needs) before its first field.
+/// A field whose content can't be decoded counts as unknown too, so a later release can extend it.
+/// Release 0.1.0 takes a value with any field for damaged, which is why each cluster record
+/// [`needs`](crate::catalog::record::ClusterRecord::needs) a later one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct AddedFields(BTreeMap<i64, Box<[u8]>>);
 
 impl AddedFields {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Adds a field, unless it has no content or a newer release has written one with this number.
+    pub(super) fn add(&mut self, number: i64, content: Vec<u8>) {
+        if !content.is_empty() {
+            self.0.entry(number).or_insert_with(|| content.into());
+        }
+    }
+
+    /// Removes and returns a field, if `decode` can read all of its content.
+    pub(super) fn take<T>(
+        &mut self,
+        number: i64,
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
+    ) -> Option<T> {
+        let content = self.0.get(&number).filter(|content| !content.is_empty())?;
+        let mut reader = Reader::new(content);
+        let field = decode(&mut reader).ok()?;
+        reader.finish("field").ok()?;
+        self.0.remove(&number);
+        Some(field)
     }
 
     pub(super) fn encode(&self, value: &mut Vec<u8>) {
@@ -78,4 +102,18 @@ impl AddedFields {
         }
         Ok(Self(fields))
     }
+}
+
+/// Appends a time as the milliseconds since `base`, the start of its stored bucket.
+pub(super) fn put_time(value: &mut Vec<u8>, time: ClusterTime, base: ClusterTime) {
+    reader::put(value, (time - base).millis() as i64);
+}
+
+/// The inverse of [`put_time`].
+pub(super) fn read_time(
+    reader: &mut Reader<'_>,
+    base: ClusterTime,
+) -> Result<ClusterTime, DecodeError> {
+    let millis = reader.ranged("time", 0..=u32::MAX.into())?;
+    Ok(base + Duration::from_millis(millis as u64))
 }

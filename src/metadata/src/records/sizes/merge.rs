@@ -16,8 +16,8 @@ use leasehold_metastorage::store::{
 use crate::catalog::limits::FixedLimits;
 use crate::records::checksum::with_checksum;
 use crate::records::keys::{
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_bucket_key, size_pack_key,
-    time_in_key, time_range,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_bucket_key, size_pack_key, time_in_key,
+    time_range,
 };
 use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket, bucket_start};
 use crate::records::sizes::pack::{self, PackedSizeRecord};
@@ -126,60 +126,60 @@ fn merge_packs(
     let mut buckets = BTreeMap::new();
     for pack in packs {
         if let Some(start) = time_in_key(SIZE_PACK_PREFIX, &pack.key).map(bucket_start) {
-            let Some(later) = sums_of_pack(&pack, start) else {
+            let Some(size_records) = read_pack(&pack, start) else {
                 break;
             };
-            let bucket = match buckets.entry(start) {
-                btree_map::Entry::Occupied(bucket) => bucket.into_mut(),
+            let growing = match buckets.entry(start) {
+                btree_map::Entry::Occupied(growing) => growing.into_mut(),
                 btree_map::Entry::Vacant(place) => match GrowingBucket::read(store, start)? {
-                    Some(bucket) => place.insert(bucket),
+                    Some(growing) => place.insert(growing),
                     None => break,
                 },
             };
-            bucket.sums.append(&later);
+            for size_record in size_records {
+                match size_record {
+                    Some(size_record) => growing.bucket.add(&size_record),
+                    None => growing.bucket.sums.is_incomplete = true,
+                }
+            }
         }
         transaction.success.push(Op::Delete(pack.key));
     }
-    for (start, bucket) in buckets {
+    for (start, GrowingBucket { revision, bucket }) in buckets {
         let key = size_bucket_key(start);
-        let value = with_checksum(&StoredBucket::from(bucket.sums).encode());
+        let value = with_checksum(&bucket.encode());
         transaction
             .conditions
-            .push(Condition::ModRevision(key.clone(), bucket.revision));
+            .push(Condition::ModRevision(key.clone(), revision));
         transaction.success.push(Op::Put(key, value.into()));
     }
     Ok(())
 }
 
-/// Sums up a pack of the 10 minutes from `start`. Returns `None` if the sums would lose something
-/// that a newer release has written.
-fn sums_of_pack(pack: &Entry, start: ClusterTime) -> Option<SizeSums> {
+/// Reads a pack of the 10 minutes from `start`. An element that is `None` stands for damaged size
+/// records. Returns `None` if their sums would lose something that a newer release has written.
+fn read_pack(pack: &Entry, start: ClusterTime) -> Option<Vec<Option<SizeRecord>>> {
     let entries = match pack::unpack(pack) {
         Ok(entries) => entries,
-        Err(error) => return sums_in_place_of(&error),
+        Err(error) => return error.is_loss().then(|| vec![None]),
     };
-    let mut sums = SizeSums::default();
+    let mut size_records = Vec::with_capacity(entries.len());
     for entry in entries {
-        sums.append(&match SizeRecord::from_entry(&entry) {
+        size_records.push(match SizeRecord::from_entry(&entry) {
             Ok(size_record) if !size_record.added.is_empty() => return None,
-            Ok(size_record) if bucket_start(size_record.time) != start => SizeSums::of_damaged(),
-            Ok(size_record) => SizeSums::from(&size_record),
-            Err(error) => sums_in_place_of(&error)?,
+            Ok(size_record) => Some(size_record).filter(|r| bucket_start(r.time) == start),
+            Err(error) if error.is_loss() => None,
+            Err(_) => return None,
         });
     }
-    Some(sums)
-}
-
-/// The sums that replace a damaged value. `None` for a value of a newer release.
-fn sums_in_place_of(error: &RecordError) -> Option<SizeSums> {
-    error.is_loss().then(SizeSums::of_damaged)
+    Some(size_records)
 }
 
 /// A bucket to which a merge adds packs.
 struct GrowingBucket {
     /// The revision of the stored bucket, or 0 if there is none yet.
     revision: Revision,
-    sums: SizeSums,
+    bucket: StoredBucket,
 }
 
 impl GrowingBucket {
@@ -189,12 +189,12 @@ impl GrowingBucket {
         let stored = store.get(&size_bucket_key(start), None)?;
         let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
         inject!(MergeOverwritesBucket, let stored = None::<Entry>);
-        let sums = match stored.as_ref().map(StoredBucket::from_entry) {
-            None => Some(SizeSums::default()),
-            Some(Ok(bucket)) => bucket.added.is_empty().then_some(bucket.sums),
-            Some(Err(error)) => sums_in_place_of(&error),
+        let bucket = match stored.as_ref().map(StoredBucket::from_entry) {
+            None => Some(StoredBucket::default()),
+            Some(Ok(bucket)) => bucket.added.is_empty().then_some(bucket),
+            Some(Err(error)) => error.is_loss().then(|| SizeSums::of_damaged().into()),
         };
-        Ok(sums.map(|sums| Self { revision, sums }))
+        Ok(bucket.map(|bucket| Self { revision, bucket }))
     }
 }
 

@@ -11,7 +11,6 @@ use crate::records::keys::{RecordError, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_k
 use crate::records::read::ReadError;
 use crate::records::sizes::bucket::{MERGED_BUCKET, bucket_start};
 use crate::records::sizes::pack::unpack;
-use crate::records::sizes::record_layout::EARLIER_VERSION;
 use crate::records::sizes::row::SizeRecord;
 
 /// Number of size records, packs or buckets that are read at once.
@@ -36,22 +35,6 @@ pub fn read(
     until: Option<ClusterTime>,
     last: Option<usize>,
 ) -> Result<Vec<SizeRecord>, ReadError> {
-    let entries = read_newest_first(store, since, until, last)?;
-    let size_records = entries
-        .iter()
-        .rev()
-        .map(SizeRecord::from_entry)
-        .filter_map(RecordError::skip_lost);
-    Ok(size_records.collect::<Result<_, _>>()?)
-}
-
-/// Reads the entries that [`read`] decodes.
-fn read_newest_first(
-    store: &dyn Metastorage,
-    since: ClusterTime,
-    until: Option<ClusterTime>,
-    last: Option<usize>,
-) -> Result<Vec<Entry>, ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.reverse = true;
     range.limit = last;
@@ -63,27 +46,12 @@ fn read_newest_first(
     }
     range.limit = last.map(|last| last.saturating_sub(entries.len()));
     entries.extend(read_packed(store, pack_range(since, until), &range)?);
-    Ok(entries)
-}
-
-/// Whether the newest size record before `until` has the earlier version. May block.
-///
-/// # Errors
-/// If the store can't be read.
-pub(crate) fn ends_with_earlier_version(
-    store: &dyn Metastorage,
-    until: ClusterTime,
-) -> Result<bool, StoreError> {
-    for since in [until - RECENT, ClusterTime::ZERO] {
-        match read_newest_first(store, since, Some(until), Some(1)) {
-            Ok(entries) if entries.is_empty() => {}
-            Ok(entries) => return Ok(entries[0].value.starts_with(&[EARLIER_VERSION])),
-            Err(ReadError::Store(error)) => return Err(error),
-            // The newest size record is in a pack of a newer release.
-            Err(ReadError::Record(_)) => break,
-        }
-    }
-    Ok(false)
+    let size_records = entries
+        .iter()
+        .rev()
+        .map(SizeRecord::from_entry)
+        .filter_map(RecordError::skip_lost);
+    Ok(size_records.collect::<Result<_, _>>()?)
 }
 
 /// Reads the newest size record written before `until`. May block.

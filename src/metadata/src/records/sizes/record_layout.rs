@@ -7,8 +7,10 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::Entry;
 
 use crate::records::checksum::{CHECKSUM_BYTES, with_checksum};
+use crate::records::facts::BatchFacts;
 use crate::records::keys::{RecordError, SIZE_PREFIX, checked, time_in_key};
 use crate::records::request::WriteCause;
+use crate::records::sizes::commits;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::layout::{AddedFields, LayoutError, STORED_FORMATS};
 use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
@@ -19,7 +21,7 @@ const VERSION: u8 = 4;
 
 /// The version before [`VERSION`]. It has the same bytes, but its times were measured with another
 /// method.
-pub(super) const EARLIER_VERSION: u8 = 3;
+const EARLIER_VERSION: u8 = 3;
 
 /// Stands for a delta in place of the code of a format.
 const DELTA_CODE: u8 = 0;
@@ -33,18 +35,22 @@ const STARTUP_FLAG: u8 = 0x40;
 /// Set in the byte of the causes if the size record has measured times to encode and decode.
 const TIMES_FLAG: u8 = 0x80;
 
+/// The numbers of the added fields.
+const FACTS_FIELD: i64 = 1;
+const COMMITS_FIELD: i64 = 2;
+
 /// The formats whose sizes can be estimates, in their stored order.
 const ESTIMATED_FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
 
 impl SizeRecord {
     /// The length of the value that [`encode`](Self::encode) returns.
     pub(super) fn encoded_len(&self) -> usize {
-        encode_content(self).len() + CHECKSUM_BYTES
+        self.encode_content().len() + CHECKSUM_BYTES
     }
 
     /// Returns the value to store. The time is in the key.
     pub fn encode(&self) -> Vec<u8> {
-        with_checksum(&encode_content(self))
+        with_checksum(&self.encode_content())
     }
 
     /// Decodes a stored size record of any version. Its totals count the bytes that were really
@@ -56,111 +62,123 @@ impl SizeRecord {
         const WHAT: &str = "size record";
         let time = time_in_key(SIZE_PREFIX, &entry.key)
             .ok_or_else(|| RecordError::invalid(WHAT, entry.mod_revision, "the key has no time"))?;
-        let mut size_record =
-            decode_content(checked(WHAT, entry)?).map_err(|error| error.in_entry(WHAT, entry))?;
+        let mut size_record = Self::decode_content(checked(WHAT, entry)?, time)
+            .map_err(|error| error.in_entry(WHAT, entry))?;
         size_record.revision = entry.mod_revision;
-        size_record.time = time;
-        size_record.set_exact_sizes();
         size_record.set_totals(entry.value.len());
         Ok(size_record)
     }
-}
 
-/// Returns the value of a size record, without a checksum.
-fn encode_content(record: &SizeRecord) -> Vec<u8> {
-    let has_times = record.formats.has_times();
-    let mut causes = if has_times { TIMES_FLAG } else { 0 };
-    for cause in record.cause.split('+') {
-        if let Some(bit) = WriteCause::NAMES.iter().position(|name| *name == cause) {
-            causes |= 1 << bit;
+    /// Returns the value without a checksum.
+    pub(super) fn encode_content(&self) -> Vec<u8> {
+        let has_times = self.formats.has_times();
+        let mut causes = if has_times { TIMES_FLAG } else { 0 };
+        for cause in self.cause.split('+') {
+            if let Some(bit) = WriteCause::NAMES.iter().position(|name| *name == cause) {
+                causes |= 1 << bit;
+            }
         }
-    }
-    let mut code = record.whole_format().map_or(DELTA_CODE, format_code);
-    if record.is_snapshot {
-        code |= SNAPSHOT_FLAG;
-    }
-    if record.is_startup {
-        code |= STARTUP_FLAG;
-    }
-    let mut value = Vec::with_capacity(64);
-    value.extend([VERSION, causes, code]);
-    for number in [
-        record.leases,
-        record.changed,
-        record.changed_for_tables,
-        record.record_bytes,
-        record.naive_bytes,
-        record.other_bytes,
-    ] {
-        reader::put(&mut value, number as i64);
-    }
-    for format in ESTIMATED_FORMATS {
-        // A size that is exact or unknown is stored as 0.
-        let figures = record.formats[format];
-        let estimate = figures.bytes.filter(|_| figures.is_estimate);
-        reader::put(&mut value, estimate.unwrap_or(0) as i64);
-    }
-    // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as on
-    // a fast one.
-    if has_times {
-        for format in STORED_FORMATS {
-            let figures = record.formats[format];
-            value.extend(encode_micros(figures.encode_us).to_le_bytes());
-            value.extend(encode_micros(figures.decode_us).to_le_bytes());
+        let mut code = self.whole_format().map_or(DELTA_CODE, format_code);
+        if self.is_snapshot {
+            code |= SNAPSHOT_FLAG;
         }
+        if self.is_startup {
+            code |= STARTUP_FLAG;
+        }
+        let mut value = Vec::with_capacity(64);
+        value.extend([VERSION, causes, code]);
+        for number in [
+            self.leases,
+            self.changed,
+            self.changed_for_tables,
+            self.record_bytes,
+            self.naive_bytes,
+            self.other_bytes,
+        ] {
+            reader::put(&mut value, number as i64);
+        }
+        for format in ESTIMATED_FORMATS {
+            // A size that is exact or unknown is stored as 0.
+            let figures = self.formats[format];
+            let estimate = figures.bytes.filter(|_| figures.is_estimate);
+            reader::put(&mut value, estimate.unwrap_or(0) as i64);
+        }
+        // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as
+        // on a fast one.
+        if has_times {
+            for format in STORED_FORMATS {
+                let figures = self.formats[format];
+                value.extend(encode_micros(figures.encode_us).to_le_bytes());
+                value.extend(encode_micros(figures.decode_us).to_le_bytes());
+            }
+        }
+        let mut added = self.added.clone();
+        if self.facts != BatchFacts::default() {
+            added.add(FACTS_FIELD, self.facts.encode());
+        }
+        added.add(COMMITS_FIELD, commits::encode(&self.commits, self.time));
+        added.encode(&mut value);
+        value
     }
-    record.added.encode(&mut value);
-    value
-}
 
-/// Decodes a value without its checksum. The caller sets the time and the revision, and the sizes
-/// that follow from the other fields.
-fn decode_content(value: &[u8]) -> Result<SizeRecord, LayoutError> {
-    let mut reader = Reader::new(value);
-    match reader.u8("version")? {
-        VERSION | EARLIER_VERSION => {}
-        version => return Err(LayoutError::Unknown("version", version)),
-    }
-    let [causes, flags_and_code] = reader.array("header")?;
-    let code = flags_and_code & !(SNAPSHOT_FLAG | STARTUP_FLAG);
-    let mut formats = Format::ALL.into_iter();
-    let format = match formats.find(|format| format_code(*format) == code) {
-        Some(format) => format.name(),
-        None if code == DELTA_CODE => DELTA_FORMAT,
-        None => return Err(LayoutError::Unknown("format code", code)),
-    };
-    let mut number = |field| reader.varint(field).map(|number| number as u64);
-    let mut record = SizeRecord {
-        revision: 0,
-        time: ClusterTime::ZERO,
-        cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
-        leases: number("leases")?,
-        changed: number("changed")?,
-        changed_for_tables: number("changed for tables")?,
-        format: format.to_owned(),
-        is_snapshot: flags_and_code & SNAPSHOT_FLAG != 0,
-        is_startup: flags_and_code & STARTUP_FLAG != 0,
-        record_bytes: number("record bytes")?,
-        naive_bytes: number("naive bytes")?,
-        other_bytes: number("other bytes")?,
-        stored_bytes: 0,
-        bookkeeping_bytes: 0,
-        formats: ComparedFormats::default(),
-        added: AddedFields::default(),
-    };
-    for format in ESTIMATED_FORMATS {
-        record.formats[format].bytes = Some(number("estimated bytes")?);
-    }
-    if causes & TIMES_FLAG != 0 {
-        for format in STORED_FORMATS {
-            let figures = &mut record.formats[format];
-            figures.encode_us = decode_micros(u32::from_le_bytes(reader.array("encode time")?));
-            figures.decode_us = decode_micros(u32::from_le_bytes(reader.array("decode time")?));
+    /// Decodes the value of the size record of this time, without its checksum. The caller sets the
+    /// revision and the totals.
+    pub(super) fn decode_content(value: &[u8], time: ClusterTime) -> Result<Self, LayoutError> {
+        let mut reader = Reader::new(value);
+        match reader.u8("version")? {
+            VERSION | EARLIER_VERSION => {}
+            version => return Err(LayoutError::Unknown("version", version)),
         }
+        let [causes, flags_and_code] = reader.array("header")?;
+        let code = flags_and_code & !(SNAPSHOT_FLAG | STARTUP_FLAG);
+        let mut formats = Format::ALL.into_iter();
+        let format = match formats.find(|format| format_code(*format) == code) {
+            Some(format) => format.name(),
+            None if code == DELTA_CODE => DELTA_FORMAT,
+            None => return Err(LayoutError::Unknown("format code", code)),
+        };
+        let mut number = |field| reader.varint(field).map(|number| number as u64);
+        let mut record = Self {
+            revision: 0,
+            time,
+            cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
+            leases: number("leases")?,
+            changed: number("changed")?,
+            changed_for_tables: number("changed for tables")?,
+            format: format.to_owned(),
+            is_snapshot: flags_and_code & SNAPSHOT_FLAG != 0,
+            is_startup: flags_and_code & STARTUP_FLAG != 0,
+            record_bytes: number("record bytes")?,
+            naive_bytes: number("naive bytes")?,
+            other_bytes: number("other bytes")?,
+            stored_bytes: 0,
+            bookkeeping_bytes: 0,
+            formats: ComparedFormats::default(),
+            facts: BatchFacts::default(),
+            commits: Vec::new(),
+            added: AddedFields::default(),
+        };
+        for format in ESTIMATED_FORMATS {
+            record.formats[format].bytes = Some(number("estimated bytes")?);
+        }
+        if causes & TIMES_FLAG != 0 {
+            for format in STORED_FORMATS {
+                let figures = &mut record.formats[format];
+                figures.encode_us = decode_micros(u32::from_le_bytes(reader.array("encode time")?));
+                figures.decode_us = decode_micros(u32::from_le_bytes(reader.array("decode time")?));
+            }
+        }
+        record.added = AddedFields::decode(&mut reader)?;
+        let facts = record.added.take(FACTS_FIELD, BatchFacts::decode);
+        record.facts = facts.unwrap_or_default();
+        let commits = record
+            .added
+            .take(COMMITS_FIELD, |reader| commits::decode(reader, time));
+        record.commits = commits.unwrap_or_default();
+        record.set_exact_sizes();
+        if record.changed_for_tables > record.changed {
+            return Err(invalid(3, "changes", "there are more for tables than in all").into());
+        }
+        Ok(record)
     }
-    record.added = AddedFields::decode(&mut reader)?;
-    if record.changed_for_tables > record.changed {
-        return Err(invalid(3, "changes", "there are more for tables than in all").into());
-    }
-    Ok(record)
 }

@@ -3,24 +3,27 @@
 //!
 //! A report divides its range into intervals, its *buckets*, whose width the caller chooses. These
 //! differ from the *stored buckets*, which have the sums of the old size records of 10 minutes
-//! each. A report reads the stored buckets, then the packs, and then the size records that still
-//! have their own keys.
+//! each.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND, as_millis};
-use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::records::keys::{
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range,
-};
+use crate::outages::Outage;
+use crate::records::keys::RecordError;
+use crate::records::outages::{self, OutageFilter};
 use crate::records::read::ReadError;
-use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket, bucket_start};
+use crate::records::sizes::bucket::{MERGED_BUCKET, bucket_start};
+use crate::records::sizes::commits::{self, CommitFigures, CommitWindow};
+use crate::records::sizes::explanation::ExplainedBatch;
 use crate::records::sizes::formats::ComparedFormats;
-use crate::records::sizes::read::{for_each_entry, pack_range, size_records_in_pack};
-use crate::records::sizes::row::SizeRecord;
+use crate::records::sizes::parts::{Part, first_time, for_each_part};
+use crate::records::sizes::peaks::Peak;
 use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
 
@@ -38,6 +41,21 @@ const ROUND_WIDTHS: [u64; 16] = [
     2_419_200,
 ];
 
+/// The next width in [`ROUND_WIDTHS`], or twice `width` if there is none.
+fn next_round_width(width: Duration) -> Duration {
+    let mut widths = ROUND_WIDTHS.into_iter().map(Duration::from_secs);
+    widths.find(|next| *next > width).unwrap_or(2 * width)
+}
+
+/// The smallest round width of which at most `count` cover a time of this `length`.
+pub fn round_width(length: Duration, count: u64) -> Duration {
+    let mut width = MIN_BUCKET;
+    while width.times(count.max(1)) < length {
+        width = next_round_width(width);
+    }
+    width
+}
+
 /// How wide the buckets of a report are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BucketWidth {
@@ -46,6 +64,31 @@ pub enum BucketWidth {
     /// The smallest round width with which the stored part of the range has at most this many
     /// buckets.
     ForCount(u64),
+}
+
+/// What a report covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SizeRequest {
+    /// The report has the batches that were written at this time or later.
+    pub since: ClusterTime,
+    /// The report has the batches that were written before this time.
+    pub until: Option<ClusterTime>,
+    /// How wide its buckets are.
+    pub width: BucketWidth,
+    /// How many of the largest batches it lists.
+    pub largest: usize,
+}
+
+impl SizeRequest {
+    /// Asks for a range of time in one bucket.
+    pub const fn between(since: ClusterTime, until: Option<ClusterTime>) -> Self {
+        Self {
+            since,
+            until,
+            width: BucketWidth::ForCount(1),
+            largest: 0,
+        }
+    }
 }
 
 /// Sizes of the batches of a range of time. Times are milliseconds since the Unix epoch.
@@ -61,6 +104,14 @@ pub struct SizeReport {
     pub buckets: Vec<SizeBucket>,
     /// Sums of all buckets.
     pub summary: SizeSummary,
+    /// The largest batches, if the request asks for them. Batches of the same size are ordered by
+    /// time. Merged size records can contribute only one batch for each 10 minutes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub largest: Vec<ExplainedBatch>,
+    /// Time of the first batch that the cluster has stored, even if it is before the range.
+    #[serde(rename = "start_ms", default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub start: Option<ClusterTime>,
     /// The batches whose size records have been merged. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merged: Option<MergedRange>,
@@ -71,7 +122,7 @@ pub struct SizeReport {
 }
 
 /// Sizes of the batches of a range that were written from `from_ms` until before `to_ms`.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeBucket {
     /// Start, milliseconds since the Unix epoch.
@@ -100,6 +151,10 @@ pub struct SizeBucket {
     pub bookkeeping_bytes: u64,
     /// The whole batches in three formats.
     pub formats: ComparedFormats,
+    /// The batch that has `largest_bytes`.
+    pub largest: Option<ExplainedBatch>,
+    /// How long the store took to commit the batches. Null if no such time is stored.
+    pub commits: Option<CommitFigures>,
 }
 
 /// The batches of a report whose size records have been merged into sums of 10 minutes. Such a sum
@@ -161,72 +216,164 @@ impl From<RecordError> for ReportError {
 }
 
 impl SizeReport {
-    /// Sums up the batches written at `since` or later and before `until`. Reads in pages at the
-    /// latest revision, which must not be compacted meanwhile. May block.
+    /// Sums up the batches of a range. Reads in pages at the latest revision, which must not be
+    /// compacted meanwhile. May block.
     ///
     /// # Errors
     /// See [`ReportError`].
-    pub fn read(
-        store: &dyn Metastorage,
-        since: ClusterTime,
-        until: Option<ClusterTime>,
-        width: BucketWidth,
-    ) -> Result<Self, ReportError> {
-        let mut buckets = Buckets::new(width, until)?;
-        let at = Some(store.revision()?);
-        let range = |prefix, since| Range {
-            at,
-            ..time_range(prefix, since, until)
+    pub fn read(store: &dyn Metastorage, request: SizeRequest) -> Result<Self, ReportError> {
+        let at = store.revision()?;
+        let mut reader = ReportReader {
+            request,
+            buckets: Buckets::new(request.width)?,
+            largest: BTreeMap::new(),
+            commits: Vec::new(),
+            merged: None,
+            damaged: None,
         };
-        let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
-        for_each_entry(store, stored_buckets, |entry| {
-            let bucket = RecordError::skip_lost(StoredBucket::from_entry(entry));
-            let Some(StoredBucket { sums, .. }) = bucket.transpose()? else {
-                buckets.add_damage(SIZE_BUCKET_PREFIX, entry);
-                return Ok(());
-            };
-            if sums.is_incomplete {
-                buckets.add_damage(SIZE_BUCKET_PREFIX, entry);
-            }
-            let is_in_range = sums.batches > 0
-                && sums.last.time >= since
-                && until.is_none_or(|until| sums.first.time < until);
-            if is_in_range {
-                buckets.add(&sums, MERGED_BUCKET)
-            } else {
-                Ok(())
-            }
+        for_each_part(store, at, request.since, request.until, |part| {
+            reader.add(part)
         })?;
-        let merged = (buckets.total.batches > 0).then_some(MergedRange {
-            first_time: buckets.total.first.time,
-            last_time: buckets.total.last.time,
-            batches: buckets.total.batches,
-        });
-        let size_records = range(SIZE_PREFIX, since);
-        let packs = Range {
-            at,
-            ..pack_range(since, until)
-        };
-        for_each_entry(store, packs, |pack| {
-            match size_records_in_pack(pack, &size_records) {
-                Ok(entries) => entries
-                    .iter()
-                    .try_for_each(|entry| buckets.add_size_record(entry)),
-                Err(error) if error.is_loss() => {
-                    buckets.add_damage(SIZE_PACK_PREFIX, pack);
-                    Ok(())
-                }
-                Err(error) => Err(error.into()),
+        let ReportReader {
+            buckets,
+            mut commits,
+            ..
+        } = reader;
+        let total = &buckets.total;
+        let mut outages = Vec::new();
+        if total.batches > 0 {
+            outages = read_outages(store, total)?;
+            if request.until.is_some() {
+                commits.extend(read_later_commits(store, at, total.last.time)?);
             }
-        })?;
-        for_each_entry(store, size_records, |entry| buckets.add_size_record(entry))?;
+        }
+        let commits = commits::sorted(commits);
+        let mut summary = SizeSummary::new(total, &outages);
+        summary.commits = commit_figures(total, &commits);
+        let largest = reader.largest.values();
         Ok(Self {
             by: buckets.by,
-            summary: SizeSummary::from(&buckets.total),
-            buckets: buckets.list.iter().map(SizeBucket::from).collect(),
-            merged,
-            damaged: buckets.damaged,
+            buckets: buckets
+                .list
+                .iter()
+                .map(|bucket| bucket.figures(&outages, &commits))
+                .collect(),
+            summary,
+            largest: largest
+                .map(|peak| ExplainedBatch::new(peak, &outages))
+                .collect(),
+            start: first_time(store, at)?,
+            merged: reader.merged,
+            damaged: reader.damaged,
         })
+    }
+}
+
+/// The outages in the time of some batches, ordered by their start.
+fn read_outages(store: &dyn Metastorage, sums: &SizeSums) -> Result<Vec<Outage>, StoreError> {
+    let filter = OutageFilter {
+        since: sums.first.time,
+        until: Some(sums.last.time + MILLISECOND),
+        ..OutageFilter::default()
+    };
+    match outages::list(store, &filter, &[]) {
+        Ok(list) => Ok(list.outages),
+        Err(ReadError::Store(error)) => Err(error),
+        // An outage of a newer release must not hide the sizes.
+        Err(ReadError::Record(_)) => Ok(Vec::new()),
+    }
+}
+
+/// Reads the times of the commits up to the batch of the time `last`, as far as they are stored
+/// with later batches. That happens at the latest with the first batch of the next 10 minutes.
+fn read_later_commits(
+    store: &dyn Metastorage,
+    at: Revision,
+    last: ClusterTime,
+) -> Result<Vec<CommitWindow>, StoreError> {
+    let until = bucket_start(last) + 2 * MERGED_BUCKET;
+    let mut commits = Vec::new();
+    for_each_part(store, at, last, Some(until), |part| {
+        match part {
+            Part::Merged(bucket) => commits.extend(&bucket.commits),
+            Part::Single(size_record) => commits.extend(&size_record.commits),
+            Part::Damaged(_) | Part::Unreadable(_) => {}
+        }
+        Ok::<_, StoreError>(())
+    })?;
+    Ok(commits)
+}
+
+fn commit_figures(sums: &SizeSums, commits: &[CommitWindow]) -> Option<CommitFigures> {
+    CommitFigures::of(commits, sums.first.time, sums.last.time).filter(|_| sums.batches > 0)
+}
+
+/// A report while it is read.
+struct ReportReader {
+    request: SizeRequest,
+    buckets: Buckets,
+    /// The largest batches so far. Batches of the same size are ordered by their number in the
+    /// range.
+    largest: BTreeMap<(Reverse<u64>, u64), Peak>,
+    commits: Vec<CommitWindow>,
+    merged: Option<MergedRange>,
+    damaged: Option<DamagedRange>,
+}
+
+impl ReportReader {
+    fn add(&mut self, part: Part<'_>) -> Result<(), ReportError> {
+        match part {
+            Part::Single(size_record) => {
+                self.commits.extend(&size_record.commits);
+                self.add_sums(&size_record.into(), MILLISECOND)?;
+            }
+            Part::Merged(bucket) => {
+                let sums = &bucket.sums;
+                let is_in_range = sums.batches > 0
+                    && sums.last.time >= self.request.since
+                    && self
+                        .request
+                        .until
+                        .is_none_or(|until| sums.first.time < until);
+                if is_in_range {
+                    self.commits.extend(&bucket.commits);
+                    self.add_sums(sums, MERGED_BUCKET)?;
+                    let total = &self.buckets.total;
+                    self.merged = Some(MergedRange {
+                        first_time: total.first.time,
+                        last_time: total.last.time,
+                        batches: total.batches,
+                    });
+                }
+            }
+            Part::Damaged(from) => self.add_damage(from),
+            Part::Unreadable(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn add_sums(&mut self, sums: &SizeSums, step: Duration) -> Result<(), ReportError> {
+        if let Some(peaks) = sums.peaks.as_ref().filter(|_| self.request.largest > 0) {
+            let key = (Reverse(peaks.largest.bytes()), self.buckets.total.batches);
+            self.largest.insert(key, peaks.largest.clone());
+            if self.largest.len() > self.request.largest {
+                self.largest.pop_last();
+            }
+        }
+        self.buckets.add(sums, step)
+    }
+
+    /// Notes that size records are missing in the 10 minutes that begin at `from`.
+    fn add_damage(&mut self, from: ClusterTime) {
+        // The report also reads packs just after the end of its range, because the key of a pack
+        // has the time of its last size record. Their damage does not concern the report.
+        if self.request.until.is_some_and(|until| from >= until) {
+            return;
+        }
+        let to = from + MERGED_BUCKET;
+        let damaged = self.damaged.get_or_insert(DamagedRange { from, to });
+        damaged.from = damaged.from.min(from);
+        damaged.to = damaged.to.max(to);
     }
 }
 
@@ -238,9 +385,6 @@ struct Buckets {
     max_count: Option<u64>,
     list: Vec<Bucket>,
     total: SizeSums,
-    /// The end of the requested range.
-    until: Option<ClusterTime>,
-    damaged: Option<DamagedRange>,
 }
 
 struct Bucket {
@@ -250,7 +394,7 @@ struct Bucket {
 }
 
 impl Buckets {
-    fn new(width: BucketWidth, until: Option<ClusterTime>) -> Result<Self, ReportError> {
+    fn new(width: BucketWidth) -> Result<Self, ReportError> {
         let (by, max_count) = match width {
             BucketWidth::Fixed(by) if by < MIN_BUCKET => return Err(ReportError::TooNarrow),
             BucketWidth::Fixed(by) => (by, None),
@@ -261,35 +405,7 @@ impl Buckets {
             max_count,
             list: Vec::new(),
             total: SizeSums::default(),
-            until,
-            damaged: None,
         })
-    }
-
-    fn add_size_record(&mut self, entry: &Entry) -> Result<(), ReportError> {
-        match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
-            Some(size_record) => self.add(&SizeSums::from(&size_record?), MILLISECOND),
-            None => {
-                self.add_damage(SIZE_PREFIX, entry);
-                Ok(())
-            }
-        }
-    }
-
-    /// Notes that size records are missing in the 10 minutes around the time in a key.
-    fn add_damage(&mut self, prefix: &[u8], entry: &Entry) {
-        let Some(from) = time_in_key(prefix, &entry.key).map(bucket_start) else {
-            return;
-        };
-        // The report also reads packs just after the end of its range, because the key of a pack
-        // has the time of its last size record. Their damage does not concern the report.
-        if self.until.is_some_and(|until| from >= until) {
-            return;
-        }
-        let to = from + MERGED_BUCKET;
-        let damaged = self.damaged.get_or_insert(DamagedRange { from, to });
-        damaged.from = damaged.from.min(from);
-        damaged.to = damaged.to.max(to);
     }
 
     /// Adds the sums of the next batches. `step` is their resolution in time: 10 minutes for merged
@@ -313,12 +429,9 @@ impl Buckets {
         }
     }
 
-    /// Changes to the next width in [`ROUND_WIDTHS`], or doubles the largest, and joins the
-    /// existing buckets accordingly.
+    /// Changes to the next round width, and joins the existing buckets accordingly.
     fn widen(&mut self) {
-        let mut widths = ROUND_WIDTHS.into_iter().map(Duration::from_secs);
-        let next = widths.find(|width| *width > self.by);
-        self.by = next.unwrap_or(2 * self.by);
+        self.by = next_round_width(self.by);
         for bucket in std::mem::take(&mut self.list) {
             self.push(&bucket.sums, self.by);
         }
@@ -340,12 +453,12 @@ impl Buckets {
     }
 }
 
-impl From<&Bucket> for SizeBucket {
-    fn from(bucket: &Bucket) -> Self {
-        let sums = &bucket.sums;
-        Self {
-            from: bucket.from,
-            to: bucket.to,
+impl Bucket {
+    fn figures(&self, outages: &[Outage], commits: &[CommitWindow]) -> SizeBucket {
+        let sums = &self.sums;
+        SizeBucket {
+            from: self.from,
+            to: self.to,
             batches: sums.batches,
             leases: sums.max_leases,
             stored_bytes: sums.stored_bytes(),
@@ -354,6 +467,11 @@ impl From<&Bucket> for SizeBucket {
             naive_bytes: sums.naive_bytes,
             largest_bytes: sums.largest_bytes,
             bookkeeping_bytes: sums.bookkeeping_bytes,
+            largest: sums
+                .peaks
+                .as_ref()
+                .map(|peaks| ExplainedBatch::new(&peaks.largest, outages)),
+            commits: commit_figures(sums, commits),
         }
     }
 }

@@ -11,8 +11,10 @@ use leasehold_format::model::time::{ClusterTime, as_millis};
 use leasehold_metastorage::store::Revision;
 use serde::{Deserialize, Serialize};
 
+use crate::records::facts::BatchFacts;
 use crate::records::keys::{BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, SIZE_KEY_BYTES};
 use crate::records::request::{BatchWrite, RecordKind, WriteCause};
+use crate::records::sizes::commits::CommitWindow;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::layout::AddedFields;
 
@@ -64,6 +66,12 @@ pub struct SizeRecord {
     /// heartbeat of its transaction.
     #[serde(skip)]
     pub(super) other_bytes: u64,
+    /// What is unusual about the batch.
+    #[serde(skip)]
+    pub(super) facts: BatchFacts,
+    /// The times of earlier commits. Most size records have none.
+    #[serde(skip)]
+    pub(super) commits: Vec<CommitWindow>,
     /// The fields that a newer release has added.
     #[serde(skip)]
     pub(super) added: AddedFields,
@@ -100,6 +108,8 @@ impl SizeRecord {
             naive_bytes,
             formats: ComparedFormats::default(),
             other_bytes: 0,
+            facts: BatchFacts::default(),
+            commits: Vec::new(),
             added: AddedFields::default(),
         };
         size_record.set_formats(ComparedFormats::default());
@@ -108,14 +118,48 @@ impl SizeRecord {
 
     /// Creates the size record of a write. `format` is that of whole batches.
     pub fn of(write: &BatchWrite, format: Format, record_bytes: u64) -> Self {
-        Self::new(
+        let mut size_record = Self::new(
             write.time,
             write.cause,
             (write.record_kind, format),
             write.batch.len(),
             record_bytes,
             write.naive_bytes,
-        )
+        );
+        size_record.set_facts(write.facts.clone());
+        size_record
+    }
+
+    /// Says what is unusual about the batch.
+    pub fn set_facts(&mut self, facts: BatchFacts) {
+        if facts != self.facts {
+            self.facts = facts;
+            self.set_totals(self.encoded_len());
+        }
+    }
+
+    /// What is unusual about the batch.
+    pub const fn facts(&self) -> &BatchFacts {
+        &self.facts
+    }
+
+    /// Stores the times of earlier commits with this size record.
+    pub fn set_commits(&mut self, commits: Vec<CommitWindow>) {
+        self.commits = commits;
+        self.set_totals(self.encoded_len());
+    }
+
+    /// The times of earlier commits that are stored with this size record.
+    pub fn commits(&self) -> &[CommitWindow] {
+        &self.commits
+    }
+
+    /// A copy without measured times, but with the same totals.
+    pub(super) fn without_measurements(&self) -> Self {
+        let mut copy = self.clone();
+        copy.formats.set_times(ComparedFormats::default());
+        copy.commits = Vec::new();
+        copy
     }
 
     /// Counts further keys and values as part of this write, such as the heartbeats since the
@@ -177,7 +221,11 @@ impl SizeRecord {
             BATCH_KEY.len()
         };
         let with_batch = (record_key + SIZE_KEY_BYTES + own_bytes + HEARTBEAT_BYTES) as u64;
-        self.bookkeeping_bytes = self.other_bytes.saturating_add(with_batch);
-        self.stored_bytes = self.record_bytes.saturating_add(self.bookkeeping_bytes);
+        self.set_bookkeeping(self.other_bytes.saturating_add(with_batch));
+    }
+
+    pub(super) fn set_bookkeeping(&mut self, bytes: u64) {
+        self.bookkeeping_bytes = bytes;
+        self.stored_bytes = self.record_bytes.saturating_add(bytes);
     }
 }

@@ -5,11 +5,13 @@
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
 
+use crate::percentile;
+
 /// Times are stored as whole tenths of a microsecond.
 pub(super) const TIME_UNITS_PER_MICRO: f64 = 10.0;
 
-/// With more samples, every second one is dropped. A cluster in real time reaches this number after
-/// 45 days.
+/// With more samples, only an evenly spread part of them is kept. A cluster in real time reaches
+/// this number after 45 days.
 const MAX_SAMPLES: usize = 1 << 16;
 
 /// The median time for a batch uses only samples whose size differs from that batch's by at most
@@ -24,14 +26,6 @@ const MIN_COUNTED_SAMPLES: usize = 2;
 /// The smallest stored sample: one byte for the size of the batch, and the times to encode and to
 /// decode.
 const MIN_SAMPLE_BYTES: usize = 1 + 2 * size_of::<u32>();
-
-/// The median of some times. Of two middle ones it is the shorter, because other load on the
-/// machine can only add to a time.
-pub fn median_time(times: impl IntoIterator<Item = f64>) -> Option<f64> {
-    let mut times: Vec<_> = times.into_iter().collect();
-    times.sort_by(f64::total_cmp);
-    times.get(times.len().checked_sub(1)? / 2).copied()
-}
 
 /// Converts microseconds to the stored unit, tenths of a microsecond. 0 stands for `None`, so a
 /// measured time is at least 1.
@@ -57,7 +51,24 @@ struct TimeSample {
 
 /// The samples of one format. A median can't be calculated from sums, so they are kept one by one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct TimeSamples(Vec<TimeSample>);
+pub(super) struct TimeSamples {
+    kept: Vec<TimeSample>,
+    /// The number of samples that were added.
+    added: u64,
+    /// One of each `2^halvings` added samples is kept. That holds for old and new ones alike, so
+    /// that no period weighs more in a median than another.
+    halvings: u32,
+}
+
+impl From<Vec<TimeSample>> for TimeSamples {
+    fn from(kept: Vec<TimeSample>) -> Self {
+        Self {
+            added: kept.len() as u64,
+            kept,
+            halvings: 0,
+        }
+    }
+}
 
 impl TimeSamples {
     /// The sample of a size record, or none if it has no times.
@@ -65,7 +76,7 @@ impl TimeSamples {
         if encode_us.is_none() {
             return Self::default();
         }
-        Self(vec![TimeSample {
+        Self::from(vec![TimeSample {
             naive_bytes,
             encode_time: encode_micros(encode_us),
             decode_time: encode_micros(decode_us),
@@ -73,10 +84,24 @@ impl TimeSamples {
     }
 
     pub(super) fn append(&mut self, later: &Self) {
-        self.0.extend(&later.0);
-        if self.0.len() > MAX_SAMPLES {
-            self.0 = self.0.iter().step_by(2).copied().collect();
+        while self.halvings < later.halvings {
+            self.halve();
         }
+        let weight = 1 << later.halvings;
+        for sample in &later.kept {
+            if self.added % (1 << self.halvings) < weight {
+                self.kept.push(*sample);
+            }
+            self.added += weight;
+            if self.kept.len() > MAX_SAMPLES {
+                self.halve();
+            }
+        }
+    }
+
+    fn halve(&mut self) {
+        self.kept = self.kept.iter().step_by(2).copied().collect();
+        self.halvings += 1;
     }
 
     /// The median times to encode and to decode a batch that has `naive_bytes` in the naive format,
@@ -85,7 +110,7 @@ impl TimeSamples {
         let scale =
             |sample: &TimeSample| naive_bytes.max(1) as f64 / sample.naive_bytes.max(1) as f64;
         let factor = |sample: &TimeSample| scale(sample).max(scale(sample).recip());
-        let mut samples = self.0.clone();
+        let mut samples = self.kept.clone();
         samples.sort_by(|a, b| factor(a).total_cmp(&factor(b)));
         let similar = samples.partition_point(|sample| factor(sample) <= MAX_SIZE_FACTOR);
         samples.truncate(similar.max(MIN_COUNTED_SAMPLES));
@@ -93,7 +118,7 @@ impl TimeSamples {
             let scaled = samples
                 .iter()
                 .filter_map(|sample| Some(decode_micros(time(sample))? * scale(sample)));
-            decode_micros(encode_micros(median_time(scaled)))
+            decode_micros(encode_micros(percentile::median(scaled)))
         };
         [
             median(|sample| sample.encode_time),
@@ -104,8 +129,8 @@ impl TimeSamples {
     /// Appends the samples to a stored bucket. Times have a fixed length, so that a simulation
     /// stores as many bytes on a slow machine as on a fast one.
     pub(super) fn encode(&self, value: &mut Vec<u8>) {
-        reader::put(value, self.0.len() as i64);
-        for sample in &self.0 {
+        reader::put(value, self.kept.len() as i64);
+        for sample in &self.kept {
             reader::put(value, sample.naive_bytes as i64);
             value.extend(sample.encode_time.to_le_bytes());
             value.extend(sample.decode_time.to_le_bytes());
@@ -123,7 +148,7 @@ impl TimeSamples {
                 decode_time: u32::from_le_bytes(reader.array("decode time")?),
             });
         }
-        Ok(Self(samples))
+        Ok(samples.into())
     }
 }
 
@@ -164,9 +189,17 @@ mod tests {
     }
 
     #[test]
-    fn number_of_samples_is_limited() {
-        let samples = samples(&vec![(100, 3.0); 3 * MAX_SAMPLES]);
-        assert!(samples.0.len() <= MAX_SAMPLES);
-        assert_eq!(samples.medians(100), [Some(3.0); 2]);
+    fn early_samples_count_as_much_as_late_ones_although_their_number_is_limited() {
+        // Samples that take 1, 2, 3, … µs have their median in the middle.
+        let count = 5 * MAX_SAMPLES;
+        let pairs: Vec<_> = (1..=count).map(|micros| (100, micros as f64)).collect();
+        let (early, late) = pairs.split_at(MAX_SAMPLES / 2);
+        let mut in_two_parts = samples(early);
+        in_two_parts.append(&samples(late));
+        for samples in [samples(&pairs), in_two_parts] {
+            assert!(samples.kept.len() <= MAX_SAMPLES);
+            let median = samples.medians(100)[0].unwrap();
+            assert!((median - count as f64 / 2.0).abs() < 20.0, "{median}");
+        }
     }
 }

@@ -6,8 +6,13 @@ use std::time::Duration;
 use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
+use crate::outages::Outage;
+use crate::percentile::MIN_SAMPLES_FOR_P99;
+use crate::records::sizes::commits::CommitFigures;
+use crate::records::sizes::explanation::ExplainedBatch;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
+use crate::records::sizes::seconds::BusiestSecond;
 use crate::records::sizes::sums::{EndValues, SizeSums};
 
 /// Sums of some size records. Unknown values are null.
@@ -57,6 +62,20 @@ pub struct SizeSummary {
     pub mean_renewal_bytes: Option<f64>,
     /// `stored_bytes` divided by the number of batches.
     pub mean_stored_bytes: Option<f64>,
+    /// The first of the batches with the most `record_bytes`.
+    pub largest: Option<ExplainedBatch>,
+    /// The median size of a snapshot or delta, bytes.
+    pub median_bytes: Option<u64>,
+    /// The 99th percentile of these sizes, bytes. Null with fewer than 100 batches.
+    pub p99_bytes: Option<u64>,
+    /// Whether the median and the 99th percentile are estimates, because merging has not kept each
+    /// size. They are then off by less than 1 %, unless a release before 0.4.0 has merged them.
+    #[serde(default)]
+    pub percentiles_are_estimates: bool,
+    /// The second in which the most bytes were stored.
+    pub busiest_second: Option<BusiestSecond>,
+    /// How long the store took to commit the batches.
+    pub commits: Option<CommitFigures>,
     /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
     /// The time of which the rates per day are the mean, milliseconds. It is the time from the
@@ -117,15 +136,17 @@ const MIN_RATE_PERIOD: Duration = Duration::from_secs(60);
 impl SizeSummary {
     /// Sums up size records in ascending order of time.
     pub fn of(size_records: &[SizeRecord]) -> Self {
-        Self::from(&SizeSums::of(size_records))
+        Self::new(&SizeSums::of(size_records), &[])
     }
-}
 
-impl From<&SizeSums> for SizeSummary {
-    fn from(sums: &SizeSums) -> Self {
-        if sums.batches == 0 {
+    /// The summary of `sums`, without the times of commits. `outages` are those that the
+    /// explanation of the largest batch may name, ordered by their start.
+    pub fn new(sums: &SizeSums, outages: &[Outage]) -> Self {
+        let Some(peaks) = &sums.peaks else {
             return Self::default();
-        }
+        };
+        // A rounded size can be above the largest one.
+        let size_at = |percent| Some(peaks.sizes.percentile(percent)?.min(sums.largest_bytes));
         let stored_bytes = sums.stored_bytes();
         let running = sums.running;
         let period = Some(running.time).filter(|period| *period >= MIN_RATE_PERIOD);
@@ -154,6 +175,12 @@ impl From<&SizeSums> for SizeSummary {
             naive_bytes: sums.naive_bytes,
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
             mean_stored_bytes: divide(stored_bytes, sums.batches),
+            largest: Some(ExplainedBatch::new(&peaks.largest, outages)),
+            median_bytes: size_at(50),
+            p99_bytes: size_at(99).filter(|_| sums.batches >= MIN_SAMPLES_FOR_P99 as u64),
+            percentiles_are_estimates: peaks.sizes.is_estimate,
+            busiest_second: Some(peaks.seconds.busiest(peaks.is_partly_unknown)),
+            commits: None,
             ratio: divide(sums.naive_bytes, stored_bytes),
             rate_period: period,
             batches_per_day: per_day(running.batches),

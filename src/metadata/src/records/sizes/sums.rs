@@ -9,12 +9,13 @@ use leasehold_format::model::time::ClusterTime;
 
 use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums};
+use crate::records::sizes::peaks::Peaks;
 use crate::records::sizes::row::SizeRecord;
 
-/// Sums, maxima, the first and last values, and the measured times of successive size records. The
+/// Sums, peaks, the first and last values, and the measured times of successive size records. The
 /// result is the same in whichever portions the size records are added. The sums saturate at
 /// `u64::MAX`.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
     pub(super) first: EndValues,
@@ -41,6 +42,8 @@ pub struct SizeSums {
     pub(super) purposes: [u64; 4],
     /// The whole batches in each format.
     pub(super) formats: ByFormat<FormatSums>,
+    /// `None` if there are no batches.
+    pub(super) peaks: Option<Peaks>,
 }
 
 /// The values that the sums keep of their first and of their last size record.
@@ -150,6 +153,7 @@ impl From<&SizeRecord> for SizeSums {
             longest_renewal_gap: Duration::ZERO,
             purposes: split_by_purpose(size_record),
             formats,
+            peaks: Some(Peaks::of(size_record)),
         }
     }
 }
@@ -227,6 +231,11 @@ impl SizeSums {
         }
         for (format, sums) in self.formats.iter_mut() {
             sums.append(&later.formats[format]);
+        }
+        match (&mut self.peaks, &later.peaks) {
+            (Some(peaks), Some(later)) => peaks.append(later),
+            (None, later) => self.peaks.clone_from(later),
+            (Some(_), None) => {}
         }
     }
 

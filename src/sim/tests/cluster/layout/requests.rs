@@ -10,6 +10,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::workload::Workload;
+use leasehold_metadata::records::facts::BatchFacts;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, RecordSwap, StoreReply, StoreRequest, TakeoverId, WriteCause,
 };
@@ -148,6 +149,7 @@ fn write_request(
         epoch: epoch_of(epoch),
         previous_revision: known.revision,
         previous_time: None,
+        facts: BatchFacts::default(),
         naive_bytes: leasehold_format::codec::naive_size(&batch) as u64,
         delta_log: known.delta_log,
         changed,
