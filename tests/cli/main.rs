@@ -69,6 +69,7 @@ mod releases;
 mod replay;
 mod run;
 mod sizes;
+mod sizes_peaks;
 #[cfg(feature = "etcd")]
 mod store_bench;
 mod store_bench_sled;

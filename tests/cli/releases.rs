@@ -23,7 +23,7 @@ fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(all).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let releases: Vec<_> = paths.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 6, "{releases:?}");
+    assert!(releases.len() >= 7, "{releases:?}");
     releases
 }
 
@@ -107,7 +107,7 @@ fn each_backup_gives_the_answers_of_its_release() {
 
 #[test]
 fn named_scenario_continues_and_merges_the_earlier_size_records() {
-    for (release, restored) in Restored::of_each_release("whole") {
+    for (_, restored) in Restored::of_each_release("whole") {
         let flags = "--tables 4 --partitions 2 --format compact --layout full";
         fs::write(
             restored.folder.path().join("short.toml"),
@@ -127,7 +127,7 @@ fn named_scenario_continues_and_merges_the_earlier_size_records() {
             "{merged}"
         );
 
-        // Only a store with the size records of d3dd9ece can go back to that release.
+        // Release 0.1.0 would delete the size records that have added fields.
         let store = cluster::open(&restored.folder.path().join("d"));
         let needs = read_catalog(&store)
             .unwrap()
@@ -135,8 +135,7 @@ fn named_scenario_continues_and_merges_the_earlier_size_records() {
             .record()
             .needs
             .clone();
-        let expected = (!release.ends_with("d3dd9ece")).then_some("0.2.0".to_owned());
-        assert_eq!(needs.map(|needs| needs.to_string()), expected);
+        assert_eq!(needs.unwrap().to_string(), "0.2.0");
     }
 }
 
@@ -150,6 +149,16 @@ fn stored_operations_repeat_without_naming_their_scenario() {
         restored.assert_past_is_unchanged();
         let count = |answers: &Value| answers["outages"].as_array().unwrap().len();
         assert_eq!(count(&restored.answers()), count(&restored.expected) + 4);
+    }
+}
+
+#[test]
+fn largest_batches_and_slow_commits_are_kept() {
+    let (_, restored) = Restored::of_each_release("peaks").next().unwrap();
+    restored.succeed("verify --data d");
+    let report = restored.ask("sizes --largest 5");
+    for (pointer, expected) in restored.expected.as_object().unwrap() {
+        assert_eq!(report.pointer(pointer), Some(expected), "{pointer}");
     }
 }
 

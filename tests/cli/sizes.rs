@@ -77,7 +77,7 @@ fn buckets_and_rows_cover_merged_history() {
     assert_eq!(csv.stdout_text().lines().count(), rows + 1);
 
     let table = sizes("").quiet_stdout();
-    for expected in ["2026-03-20 09:50  ", "█", "stored as columnar: "] {
+    for expected in ["2026-03-20 10:00  ", "█", "stored as columnar: "] {
         assert!(table.contains(expected), "{table}");
     }
     assert!(table.lines().count() <= 24, "{table}");
@@ -114,7 +114,7 @@ fn buckets_and_rows_cover_merged_history() {
     );
     for (flags, expected) in [
         ("--revision 5", "add --by table"),
-        ("--by table --since 1h", "those of one batch"),
+        ("--by table --last 1", "those of one batch"),
         ("table/1/0", "like table/7"),
         ("--by 0", "at least 1s"),
         ("--by 1ms", "at least 1s"),

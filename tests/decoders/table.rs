@@ -20,9 +20,10 @@ use leasehold_format::model::lease::Request;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::checksum::with_checksum;
+use leasehold_metadata::records::facts::{BatchFacts, EndReason, Ending};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
-use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums, StoredBucket};
+use leasehold_metadata::records::sizes::{FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket};
 use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
@@ -436,6 +437,22 @@ fn size_records() -> [SizeRecord; 3] {
             decode_us: time,
         };
         row.set_formats([figures; 3].into());
+        if kind == RecordKind::Snapshot {
+            row.set_facts(BatchFacts {
+                not_renewed: 9_000,
+                ending: Some(Ending {
+                    reason: EndReason::Down,
+                    node: "node2".to_owned(),
+                    other_nodes: 1,
+                    has_other_reasons: true,
+                }),
+                operations: vec!["crash-node".to_owned()],
+                ..BatchFacts::default()
+            });
+            let mut commits = PendingCommits::default();
+            commits.add(row.time - Duration::from_secs(5), Duration::from_millis(3));
+            row.set_commits(commits.windows());
+        }
         row
     })
 }
@@ -452,7 +469,7 @@ fn size_pack() -> Vec<u8> {
 
 fn reencode_size_record(bytes: &[u8]) -> Option<Vec<u8>> {
     let entry = Entry {
-        key: size_key(HybridTimestamp::MIN),
+        key: size_key(HybridTimestamp::new(1_774_000_000_000, 0).unwrap()),
         value: with_checksum(bytes).into(),
         create_revision: 1,
         mod_revision: 1,
@@ -472,6 +489,6 @@ fn reencode_size_bucket(bytes: &[u8]) -> Option<Vec<u8>> {
     let bucket = StoredBucket::decode(bytes).ok()?;
     let mut twice = bucket.sums.clone();
     twice.append(&bucket.sums);
-    assert!(SizeSummary::from(&twice).rows > 0);
+    assert!(SizeSummary::new(&twice, &[]).rows > 0);
     Some(bucket.encode())
 }

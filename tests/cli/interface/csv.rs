@@ -15,6 +15,8 @@ fn csv_columns_are_kept() {
         ("sizes --csv", "--data ."),
         ("sizes --csv --last", "5 --data ."),
         ("sizes --csv --by", "1m --data ."),
+        ("sizes --csv --largest", "1 --data ."),
+        ("sizes --csv --baseline", ". --data ."),
         ("sizes --csv --by table", "--data ."),
         ("compare --csv", "--tables 1"),
         ("compare --csv --leases", "25,50"),

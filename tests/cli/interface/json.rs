@@ -63,6 +63,8 @@ fn json_about_stored_data_is_kept() {
     outputs.add("sizes --json", "");
     outputs.add("sizes --json --last", "1000");
     outputs.add("sizes --json --by", "1m");
+    outputs.add("sizes --json --largest", "100");
+    outputs.add("sizes --json --baseline", "leasehold-data");
     outputs.add("sizes --json --by table", "");
     outputs.add("sizes --json table/1", "");
     outputs.add("outages --json", "");

@@ -7,6 +7,7 @@ mod driver_start;
 mod init;
 mod newer;
 mod outages;
+mod peaks;
 mod restore;
 mod settings;
 mod sizes;

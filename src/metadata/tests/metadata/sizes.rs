@@ -53,7 +53,7 @@ fn put(store: &MemoryStore, key: &[u8], value: Vec<u8>) {
     store.invoke(Transaction::put(key, value)).unwrap();
 }
 
-fn store_of(size_records: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
+pub fn store_of(size_records: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
     let store = MemoryStore::new();
     for size_record in size_records {
         put(

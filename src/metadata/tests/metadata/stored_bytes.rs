@@ -146,15 +146,17 @@ fn each_value_has_known_bytes() {
 
 #[test]
 fn record_that_needs_a_release_has_an_envelope() {
-    let plain = catalog(&real_cluster().0);
-    let mut record = plain.record().clone();
-    record.needs = Some("0.2.0".parse().unwrap());
-    let wrapped = Catalog::new(record);
+    let wrapped = catalog(&real_cluster().0);
+    let mut record = wrapped.record().clone();
+    record.needs = None;
+    let plain = Catalog::new(record);
     let after_checksum = |catalog: &Catalog| catalog.encoded()[20..].to_vec();
     let head = br#""needs":"0.2.0","identity":"needs leasehold 0.2.0 or newer","record":{"#;
     let expected = [head, &after_checksum(&plain)[..], b"}"].concat();
     assert!(after_checksum(&wrapped) == expected, "{ADVICE}");
-    assert_eq!(Catalog::decode(wrapped.encoded().clone()), Ok(wrapped));
+    for catalog in [plain, wrapped] {
+ assert_eq!(Catalog::decode(catalog.encoded().clone()), Ok(catalog));
+}
 }
 
 /// Both buckets were written by an earlier release, and the figures are those that it printed.

@@ -1,0 +1,190 @@
+//! `leasehold sizes` names the largest batches and their causes, and compares two runs.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::browser::Browser;
+use crate::support::command::{json_of, leasehold, stderr_of, stdout_of};
+use crate::support::folders::folder;
+use crate::support::reports::assert_fits_80_columns;
+
+const RUN: &str = "run --tables 40 --speed max --listen 127.0.0.1:0 --retain 1m";
+
+/// Runs a simulation in the directory `data`.
+fn run(folder: &Path, data: &str, flags: &str) {
+    leasehold(folder, &format!("{RUN} --data {data} {flags}")).expect_code(0);
+}
+
+fn folder_with_short_retention() -> TempDir {
+    let folder = folder();
+    fs::write(folder.path().join("short.toml"), "retain-sizes = '1m'").unwrap();
+    folder
+}
+
+fn sizes(folder: &TempDir, flags: &str) -> Value {
+    json_of(folder, 0, &format!("sizes {flags} --json"))
+}
+
+#[test]
+fn largest_batch_has_its_true_cause_also_after_merging() {
+    let folder = folder_with_short_retention();
+    let cases = [
+        ("create-tables+count+8", "200 new leases were not accepted yet, after 8 tables were created. This was during create-tables."),
+        ("crash-node+node2", "because node2 was down. This was during crash-node and outage 1 (node-lost)."),
+        ("rolling-restart", "was stopping. This was during rolling-restart."),
+        ("drain-node+node3", "because node3 was being drained. This was during drain-node."),
+        ("resign+node1+count+50", "because node1 was giving up leases. This was during resign."),
+    ];
+    for (index, (operation, cause)) in cases.into_iter().enumerate() {
+        let flags = format!("--for 28m --do {operation}+at+2m");
+        let [merged, kept] = ["merged", "kept"].map(|name| format!("{name}{index}"));
+        run(folder.path(), &merged, &format!("{flags} --config short.toml"));
+        run(folder.path(), &kept, &flags);
+        let merged = sizes(&folder, &format!("--data {merged} --largest 1"));
+        let kept = sizes(&folder, &format!("--data {kept}"));
+
+        let rows = kept["rows"].as_array().unwrap().iter().rev();
+        let truth = rows.max_by_key(|row| row["record_bytes"].as_u64()).unwrap();
+        let largest = &merged["largest"][0];
+        assert!(largest["time"].as_u64() <= merged["merged"]["last_time"].as_u64());
+        let elapsed = |batch: &Value, report: &Value| batch["time"].as_u64().unwrap() - report["start_ms"].as_u64().unwrap();
+        assert_eq!(elapsed(largest, &merged), elapsed(truth, &kept));
+        assert_eq!(largest["record_bytes"], truth["record_bytes"]);
+        assert_eq!(kept["summary"]["largest"]["revision"], truth["revision"]);
+        assert_eq!(largest["explanation"], kept["summary"]["largest"]["explanation"]);
+        let explanation = largest["explanation"].as_str().unwrap();
+        assert!(explanation.ends_with(cause), "{operation}: {explanation}");
+    }
+}
+
+#[test]
+fn default_output_and_list_fit_the_terminal() {
+    let folder = folder_with_short_retention();
+    run(folder.path(), "d", "--for 39m --format columnar --config short.toml --do restart-node+at+2m");
+    let text = stdout_of(&folder, 0, "sizes --data d");
+    assert!(text.lines().count() <= 24, "{text}");
+    assert_fits_80_columns(&text);
+    for part in ["Largest batch: ", "p99 ", "Busiest", "commit  slowest"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let list = stdout_of(&folder, 0, "sizes --data d --largest 3");
+    assert_fits_80_columns(&list);
+    assert!(list.contains("are merged, so the list has only"), "{list}");
+    let csv = stdout_of(&folder, 0, "sizes --data d --since 30s --largest 3 --csv");
+    assert_eq!(csv.lines().count(), 4, "{csv}");
+}
+
+#[test]
+fn stall_of_the_store_is_the_slowest_commit_of_its_minute() {
+    let folder = folder();
+    // A renewal is sent within 2.5 s, so it waits for at least 57.5 s.
+    run(folder.path(), "d", "--for 9m --do stall-store+at+7m+for+60s");
+    let report = sizes(&folder, "--data d --by 1m");
+    let commits = &report["summary"]["commits"];
+    assert!(commits["slowest_us"].as_f64() > Some(57e6), "{commits}");
+    let elapsed = commits["slowest_time"].as_u64().unwrap() - report["start_ms"].as_u64().unwrap();
+    assert!((415_000..425_000).contains(&elapsed), "{elapsed}");
+    let buckets = report["buckets"].as_array().unwrap();
+    let is_slow = |bucket: &&Value| bucket["commits"]["slowest_us"] == commits["slowest_us"];
+    let slow: Vec<_> = buckets.iter().filter(is_slow).collect();
+    assert_eq!(slow.len(), 1);
+    let minute = slow[0]["from_ms"].as_u64()..slow[0]["to_ms"].as_u64();
+    assert!(minute.contains(&commits["slowest_time"].as_u64()));
+}
+
+#[test]
+fn range_combines_with_each_listing() {
+    let folder = folder();
+    run(folder.path(), "d", "--for 50s --do create-tables+at+30s");
+    let all = sizes(&folder, "--data d");
+    let rows = all["rows"].as_array().unwrap();
+    let range = format!("--data d --since {} --until {}", rows[3]["time"], rows[8]["time"]);
+    assert_eq!(sizes(&folder, &format!("{range} --last 2"))["rows"], json!(rows[6..8]));
+    assert_eq!(sizes(&folder, &format!("{range} --last 9"))["rows"], json!(rows[3..8]));
+    let largest = sizes(&folder, &format!("{range} --largest 9"));
+    assert_eq!(largest["largest"].as_array().unwrap().len(), 5);
+    assert_eq!(sizes(&folder, &format!("{range} --by table"))["revision"], rows[7]["revision"]);
+    assert_eq!(sizes(&folder, &format!("{range} --baseline d"))["baseline"]["batches"], 5);
+}
+
+#[test]
+fn baseline_is_aligned_by_elapsed_time_in_each_of_its_forms() {
+    let folder = folder();
+    run(folder.path(), "before", "--for 6m");
+    run(folder.path(), "after", "--for 8m --do create-tables+count+8+at+4m10s");
+    for (file, flags) in [("rows.json", ""), ("buckets.json", "--by 10s")] {
+        let saved = stdout_of(&folder, 0, &format!("sizes --data before {flags} --json"));
+        fs::write(folder.path().join(file), saved).unwrap();
+    }
+    let before = sizes(&folder, "--data before")["summary"].clone();
+    for baseline in ["before", "rows.json", "buckets.json"] {
+        let compared = sizes(&folder, &format!("--data after --baseline {baseline} --by 2m"));
+        assert_eq!(compared["baseline"]["stored_bytes"], before["stored_bytes"]);
+        assert_eq!(compared["baseline"]["median_bytes"], before["median_bytes"]);
+        let intervals = compared["intervals"].as_array().unwrap();
+        let is_equal = |interval: &Value| interval["baseline"]["record_bytes"] == interval["current"]["record_bytes"];
+        let equal: Vec<_> = intervals.iter().map(is_equal).collect();
+        assert_eq!((equal[0], equal.last()), (true, Some(&false)), "{compared}");
+        assert!(intervals.iter().all(|interval| interval["baseline"]["is_estimate"] == false));
+
+        let command = format!("sizes --data after --baseline {baseline}");
+        assert_fits_80_columns(&stdout_of(&folder, 0, &format!("{command} --fail-above 50%")));
+        let error = stderr_of(&folder, 1, &format!("{command} --fail-above 15"));
+        assert!(error.contains("the largest batch (+") && !error.contains("stored"), "{error}");
+        stdout_of(&folder, 0, &format!("{command} --until 4m --fail-above 1"));
+    }
+    stdout_of(&folder, 0, "sizes --data before --baseline after --fail-above 1");
+}
+
+#[test]
+fn unusable_baseline_gets_an_error_that_says_why() {
+    let folder = folder();
+    run(folder.path(), "short", "--for 10s");
+    run(folder.path(), "long", "--for 30m --format columnar");
+    let tables = stdout_of(&folder, 0, "sizes --data short --by table --json");
+    fs::write(folder.path().join("tables.json"), tables).unwrap();
+    for (code, flags, expected) in [
+        (1, "--baseline tables.json", "tables.json: this is not the output of `leasehold sizes --json`"),
+        (1, "--baseline missing", "missing: "),
+        (1, "--baseline short --since 1m", "no elapsed time in common"),
+        (2, "--baseline long --by 1s", "at most 1,000 intervals"),
+        (2, "--fail-above 5", "--baseline"),
+        (2, "--baseline short --by table", "those of one batch"),
+    ] {
+        let error = stderr_of(&folder, code, &format!("sizes --data long {flags}"));
+        assert!(error.contains(expected), "{flags}: {error}");
+    }
+}
+
+/// Writes `sizes.html` for a run in which a node with the name `<b>x` crashes.
+fn write_page(folder: &TempDir) {
+    let flags = "--for 9m --do add-node+<b>x+at+10s --do crash-node+<b>x+at+6m";
+    run(folder.path(), "d", flags);
+    stdout_of(folder, 0, "sizes --data d --since 5m --html sizes.html");
+}
+
+#[test]
+fn page_keeps_names_as_text_and_replaces_no_file() {
+    let folder = folder();
+    write_page(&folder);
+    let page = fs::read_to_string(folder.path().join("sizes.html")).unwrap();
+    assert!(page.contains("because &lt;b>x was down") && !page.contains("<b>"));
+    let error = stderr_of(&folder, 1, "sizes --data d --html sizes.html");
+    assert!(error.contains("--force"), "{error}");
+}
+
+#[test]
+#[ignore = "needs Chromium and chromedriver"]
+fn page_marks_the_largest_batch_and_fits_a_phone() {
+    let folder = folder();
+    write_page(&folder);
+    let browser = Browser::open();
+    browser.emulate_phone(360);
+    browser.visit(&format!("file://{}/sizes.html", folder.path().display()));
+    browser.wait("document.querySelector('circle.peak').textContent.includes('<b>x was down')");
+    browser.wait("document.documentElement.scrollWidth <= 360");
+    assert_eq!(browser.errors(), Vec::<String>::new());
+}
