@@ -32,16 +32,35 @@ fn sizes(folder: &TempDir, flags: &str) -> Value {
 fn largest_batch_has_its_true_cause_also_after_merging() {
     let folder = folder_with_short_retention();
     let cases = [
-        ("create-tables+count+8", "200 new leases were not accepted yet, after 8 tables were created. This was during create-tables."),
-        ("crash-node+node2", "because node2 was down. This was during crash-node and outage 1 (node-lost)."),
-        ("rolling-restart", "was stopping. This was during rolling-restart."),
-        ("drain-node+node3", "because node3 was being drained. This was during drain-node."),
-        ("resign+node1+count+50", "because node1 was giving up leases. This was during resign."),
+        (
+            "create-tables+count+8",
+            "200 new leases were not accepted yet, after 8 tables were created. This was during create-tables.",
+        ),
+        (
+            "crash-node+node2",
+            "because node2 was down. This was during crash-node and outage 1 (node-lost).",
+        ),
+        (
+            "rolling-restart",
+            "was stopping. This was during rolling-restart.",
+        ),
+        (
+            "drain-node+node3",
+            "because node3 was being drained. This was during drain-node.",
+        ),
+        (
+            "resign+node1+count+50",
+            "because node1 was giving up leases. This was during resign.",
+        ),
     ];
     for (index, (operation, cause)) in cases.into_iter().enumerate() {
         let flags = format!("--for 28m --do {operation}+at+2m");
         let [merged, kept] = ["merged", "kept"].map(|name| format!("{name}{index}"));
-        run(folder.path(), &merged, &format!("{flags} --config short.toml"));
+        run(
+            folder.path(),
+            &merged,
+            &format!("{flags} --config short.toml"),
+        );
         run(folder.path(), &kept, &flags);
         let merged = sizes(&folder, &format!("--data {merged} --largest 1"));
         let kept = sizes(&folder, &format!("--data {kept}"));
@@ -50,11 +69,16 @@ fn largest_batch_has_its_true_cause_also_after_merging() {
         let truth = rows.max_by_key(|row| row["record_bytes"].as_u64()).unwrap();
         let largest = &merged["largest"][0];
         assert!(largest["time"].as_u64() <= merged["merged"]["last_time"].as_u64());
-        let elapsed = |batch: &Value, report: &Value| batch["time"].as_u64().unwrap() - report["start_ms"].as_u64().unwrap();
+        let elapsed = |batch: &Value, report: &Value| {
+            batch["time"].as_u64().unwrap() - report["start_ms"].as_u64().unwrap()
+        };
         assert_eq!(elapsed(largest, &merged), elapsed(truth, &kept));
         assert_eq!(largest["record_bytes"], truth["record_bytes"]);
         assert_eq!(kept["summary"]["largest"]["revision"], truth["revision"]);
-        assert_eq!(largest["explanation"], kept["summary"]["largest"]["explanation"]);
+        assert_eq!(
+            largest["explanation"],
+            kept["summary"]["largest"]["explanation"]
+        );
         let explanation = largest["explanation"].as_str().unwrap();
         assert!(explanation.ends_with(cause), "{operation}: {explanation}");
     }
@@ -63,7 +87,11 @@ fn largest_batch_has_its_true_cause_also_after_merging() {
 #[test]
 fn default_output_and_list_fit_the_terminal() {
     let folder = folder_with_short_retention();
-    run(folder.path(), "d", "--for 39m --format columnar --config short.toml --do restart-node+at+2m");
+    run(
+        folder.path(),
+        "d",
+        "--for 39m --format columnar --config short.toml --do restart-node+at+2m",
+    );
     let text = stdout_of(&folder, 0, "sizes --data d");
     assert!(text.lines().count() <= 24, "{text}");
     assert_fits_80_columns(&text);
@@ -81,7 +109,11 @@ fn default_output_and_list_fit_the_terminal() {
 fn stall_of_the_store_is_the_slowest_commit_of_its_minute() {
     let folder = folder();
     // A renewal is sent within 2.5 s, so it waits for at least 57.5 s.
-    run(folder.path(), "d", "--for 9m --do stall-store+at+7m+for+60s");
+    run(
+        folder.path(),
+        "d",
+        "--for 9m --do stall-store+at+7m+for+60s",
+    );
     let report = sizes(&folder, "--data d --by 1m");
     let commits = &report["summary"]["commits"];
     assert!(commits["slowest_us"].as_f64() > Some(57e6), "{commits}");
@@ -101,42 +133,81 @@ fn range_combines_with_each_listing() {
     run(folder.path(), "d", "--for 50s --do create-tables+at+30s");
     let all = sizes(&folder, "--data d");
     let rows = all["rows"].as_array().unwrap();
-    let range = format!("--data d --since {} --until {}", rows[3]["time"], rows[8]["time"]);
-    assert_eq!(sizes(&folder, &format!("{range} --last 2"))["rows"], json!(rows[6..8]));
-    assert_eq!(sizes(&folder, &format!("{range} --last 9"))["rows"], json!(rows[3..8]));
+    let range = format!(
+        "--data d --since {} --until {}",
+        rows[3]["time"], rows[8]["time"]
+    );
+    assert_eq!(
+        sizes(&folder, &format!("{range} --last 2"))["rows"],
+        json!(rows[6..8])
+    );
+    assert_eq!(
+        sizes(&folder, &format!("{range} --last 9"))["rows"],
+        json!(rows[3..8])
+    );
     let largest = sizes(&folder, &format!("{range} --largest 9"));
     assert_eq!(largest["largest"].as_array().unwrap().len(), 5);
-    assert_eq!(sizes(&folder, &format!("{range} --by table"))["revision"], rows[7]["revision"]);
-    assert_eq!(sizes(&folder, &format!("{range} --baseline d"))["baseline"]["batches"], 5);
+    assert_eq!(
+        sizes(&folder, &format!("{range} --by table"))["revision"],
+        rows[7]["revision"]
+    );
+    assert_eq!(
+        sizes(&folder, &format!("{range} --baseline d"))["baseline"]["batches"],
+        5
+    );
 }
 
 #[test]
 fn baseline_is_aligned_by_elapsed_time_in_each_of_its_forms() {
     let folder = folder();
     run(folder.path(), "before", "--for 6m");
-    run(folder.path(), "after", "--for 8m --do create-tables+count+8+at+4m10s");
+    run(
+        folder.path(),
+        "after",
+        "--for 8m --do create-tables+count+8+at+4m10s",
+    );
     for (file, flags) in [("rows.json", ""), ("buckets.json", "--by 10s")] {
         let saved = stdout_of(&folder, 0, &format!("sizes --data before {flags} --json"));
         fs::write(folder.path().join(file), saved).unwrap();
     }
     let before = sizes(&folder, "--data before")["summary"].clone();
     for baseline in ["before", "rows.json", "buckets.json"] {
-        let compared = sizes(&folder, &format!("--data after --baseline {baseline} --by 2m"));
+        let compared = sizes(
+            &folder,
+            &format!("--data after --baseline {baseline} --by 2m"),
+        );
         assert_eq!(compared["baseline"]["stored_bytes"], before["stored_bytes"]);
         assert_eq!(compared["baseline"]["median_bytes"], before["median_bytes"]);
         let intervals = compared["intervals"].as_array().unwrap();
-        let is_equal = |interval: &Value| interval["baseline"]["record_bytes"] == interval["current"]["record_bytes"];
+        let is_equal = |interval: &Value| {
+            interval["baseline"]["record_bytes"] == interval["current"]["record_bytes"]
+        };
         let equal: Vec<_> = intervals.iter().map(is_equal).collect();
         assert_eq!((equal[0], equal.last()), (true, Some(&false)), "{compared}");
-        assert!(intervals.iter().all(|interval| interval["baseline"]["is_estimate"] == false));
+        assert!(
+            intervals
+                .iter()
+                .all(|interval| interval["baseline"]["is_estimate"] == false)
+        );
 
         let command = format!("sizes --data after --baseline {baseline}");
-        assert_fits_80_columns(&stdout_of(&folder, 0, &format!("{command} --fail-above 50%")));
+        assert_fits_80_columns(&stdout_of(
+            &folder,
+            0,
+            &format!("{command} --fail-above 50%"),
+        ));
         let error = stderr_of(&folder, 1, &format!("{command} --fail-above 15"));
-        assert!(error.contains("the largest batch (+") && !error.contains("stored"), "{error}");
+        assert!(
+            error.contains("the largest batch (+") && !error.contains("stored"),
+            "{error}"
+        );
         stdout_of(&folder, 0, &format!("{command} --until 4m --fail-above 1"));
     }
-    stdout_of(&folder, 0, "sizes --data before --baseline after --fail-above 1");
+    stdout_of(
+        &folder,
+        0,
+        "sizes --data before --baseline after --fail-above 1",
+    );
 }
 
 #[test]
@@ -147,9 +218,17 @@ fn unusable_baseline_gets_an_error_that_says_why() {
     let tables = stdout_of(&folder, 0, "sizes --data short --by table --json");
     fs::write(folder.path().join("tables.json"), tables).unwrap();
     for (code, flags, expected) in [
-        (1, "--baseline tables.json", "tables.json: this is not the output of `leasehold sizes --json`"),
+        (
+            1,
+            "--baseline tables.json",
+            "tables.json: this is not the output of `leasehold sizes --json`",
+        ),
         (1, "--baseline missing", "missing: "),
-        (1, "--baseline short --since 1m", "no elapsed time in common"),
+        (
+            1,
+            "--baseline short --since 1m",
+            "no elapsed time in common",
+        ),
         (2, "--baseline long --by 1s", "at most 1,000 intervals"),
         (2, "--fail-above 5", "--baseline"),
         (2, "--baseline short --by table", "those of one batch"),

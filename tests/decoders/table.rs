@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use leasehold_exchange::chunk::Chunk;
 use leasehold_exchange::compression::{CompressionLevel, Locality};
@@ -23,7 +24,9 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::facts::{BatchFacts, EndReason, Ending};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
-use leasehold_metadata::records::sizes::{FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket};
+use leasehold_metadata::records::sizes::{
+    FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket,
+};
 use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;

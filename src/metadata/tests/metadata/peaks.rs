@@ -25,8 +25,20 @@ use crate::support::put;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn batch(time: ClusterTime, kind: (RecordKind, Format), cause: WriteCause, bytes: u64) -> SizeRecord {
-    SizeRecord::new(HybridTimestamp::from_time(time), cause, kind, 30_000, bytes, 1)
+fn batch(
+    time: ClusterTime,
+    kind: (RecordKind, Format),
+    cause: WriteCause,
+    bytes: u64,
+) -> SizeRecord {
+    SizeRecord::new(
+        HybridTimestamp::from_time(time),
+        cause,
+        kind,
+        30_000,
+        bytes,
+        1,
+    )
 }
 
 fn report(store: &MemoryStore, largest: usize) -> SizeReport {
@@ -105,7 +117,10 @@ fn slow_commit_is_in_the_bucket_of_its_batch_although_a_later_one_stores_it() {
     let slowest = |until: Option<u32>| {
         let until = until.map(|minutes| START + minutes * MINUTE);
         let width = BucketWidth::Fixed(MERGED_BUCKET);
-        let request = SizeRequest { width, ..SizeRequest::between(START, until) };
+        let request = SizeRequest {
+            width,
+            ..SizeRequest::between(START, until)
+        };
         let buckets = SizeReport::read(&store, request).unwrap().buckets;
         let commits = buckets.into_iter().map(|bucket| bucket.commits?.slowest_us);
         commits.collect::<Vec<_>>()
@@ -133,29 +148,76 @@ fn explanation_names_the_event_that_takes_the_most_space() {
     let naive = (RecordKind::Full, Format::Naive);
     let snapshot = (RecordKind::Snapshot, Format::Columnar);
     let delta = (RecordKind::Delta, Format::Columnar);
-    let renewal = WriteCause { renewal: true, ..WriteCause::default() };
-    let new_table = WriteCause { granted: 25, for_tables: 25, ..renewal };
-    let crash = BatchFacts { not_renewed: 9_000, ending: ending(EndReason::Down, 0), ..BatchFacts::default() };
-    let creation = BatchFacts { unaccepted: 25, created_tables: 1, ..BatchFacts::default() };
-    let both = BatchFacts { unaccepted: 25, created_tables: 1, ..crash.clone() };
-    let drain = BatchFacts { ending: ending(EndReason::Draining, 2), ..BatchFacts::default() };
+    let renewal = WriteCause {
+        renewal: true,
+        ..WriteCause::default()
+    };
+    let new_table = WriteCause {
+        granted: 25,
+        for_tables: 25,
+        ..renewal
+    };
+    let crash = BatchFacts {
+        not_renewed: 9_000,
+        ending: ending(EndReason::Down, 0),
+        ..BatchFacts::default()
+    };
+    let creation = BatchFacts {
+        unaccepted: 25,
+        created_tables: 1,
+        ..BatchFacts::default()
+    };
+    let both = BatchFacts {
+        unaccepted: 25,
+        created_tables: 1,
+        ..crash.clone()
+    };
+    let drain = BatchFacts {
+        ending: ending(EndReason::Draining, 2),
+        ..BatchFacts::default()
+    };
     let created = "25 new leases were not accepted yet, after 1 table was created.";
-    let crashed = "9,000 leases were not renewed and needed a separate expiration, because node2 was down.";
+    let crashed =
+        "9,000 leases were not renewed and needed a separate expiration, because node2 was down.";
     for (kind, cause, facts, expected) in [
         (compact, new_table, creation.clone(), created),
         (compact, new_table, both.clone(), crashed),
         (naive, new_table, both.clone(), created),
         (delta, new_table, both.clone(), created),
-        (delta, new_table, BatchFacts { newly_not_renewed: 9_000, ..both }, crashed),
-        (delta, renewal, crash, crashed),
-        (snapshot, new_table, creation, "It is a snapshot of 30,000 leases, among deltas."),
         (
             delta,
-            WriteCause { handed_over: 70, ..renewal },
+            new_table,
+            BatchFacts {
+                newly_not_renewed: 9_000,
+                ..both
+            },
+            crashed,
+        ),
+        (delta, renewal, crash, crashed),
+        (
+            snapshot,
+            new_table,
+            creation,
+            "It is a snapshot of 30,000 leases, among deltas.",
+        ),
+        (
+            delta,
+            WriteCause {
+                handed_over: 70,
+                ..renewal
+            },
             drain,
             "70 leases were replaced, mostly because node2 and 2 other nodes were being drained.",
         ),
-        (naive, renewal, BatchFacts { is_new_format: true, ..BatchFacts::default() }, "The format was changed to naive."),
+        (
+            naive,
+            renewal,
+            BatchFacts {
+                is_new_format: true,
+                ..BatchFacts::default()
+            },
+            "The format was changed to naive.",
+        ),
     ] {
         let mut size_record = batch(START, kind, cause, 1_000);
         size_record.set_facts(facts);
@@ -195,7 +257,10 @@ fn added_fields_have_known_bytes() {
     assert_eq!(hex::encode(size_record.encode()), "RECORD", "{advice}");
     let store = store_of([size_record.clone()]);
     size_record.revision = 1;
-    assert_eq!(sizes::read(&store, START, None, None).unwrap(), [size_record]);
+    assert_eq!(
+        sizes::read(&store, START, None, None).unwrap(),
+        [size_record]
+    );
     merge(&store, ClusterTime::MAX);
     let buckets = store.range(&Range::prefix(SIZE_BUCKET_PREFIX)).unwrap();
     assert_eq!(hex::encode(&buckets[0].value), "BUCKET", "{advice}");
@@ -206,7 +271,10 @@ fn field_with_a_reason_of_a_newer_release_is_kept() {
     let size_record = complete_size_record();
     let value = size_record.encode();
     let mut content = value[..value.len() - 4].to_vec();
-    let name = content.windows(5).position(|part| part == b"node2").unwrap();
+    let name = content
+        .windows(5)
+        .position(|part| part == b"node2")
+        .unwrap();
     content[name - 3] = 99;
     let store = MemoryStore::new();
     let key = size_key(HybridTimestamp::from_time(size_record.time));
@@ -220,12 +288,15 @@ fn field_with_a_reason_of_a_newer_release_is_kept() {
 /// The bucket is that of the test `each_value_has_known_bytes` of release 0.3.0.
 #[test]
 fn bucket_without_peaks_gives_its_largest_size_and_marks_the_rest() {
-    let value = hex::decode("050105f2079227d3c029f7058c2704a87505b39c0181a0f1c2b134e19a92c3b134a1fe0ae1fa2004e679\
+    let value = hex::decode(
+        "050105f2079227d3c029f7058c2704a87505b39c0181a0f1c2b134e19a92c3b134a1fe0ae1fa2004e679\
         c3901f018f27c02fe64581a0f1c2b134e907c42891b00ae19a92c3b134f207cd289ab00ae9078927f207\
         9227010401d3c0290101f97f0102e34101050591b00a0f0000006400000094b00a0f0000006400000097\
         b00a0f000000640000009ab00a0f000000640000000591b00a19000000c800000094b00a19000000c800\
         000097b00a19000000c80000009ab00a19000000c80000000591b00a230000002c01000094b00a230000\
-        002c01000097b00a230000002c0100009ab00a230000002c010000").unwrap();
+        002c01000097b00a230000002c0100009ab00a230000002c010000",
+    )
+    .unwrap();
     let bucket = StoredBucket::decode(&value).unwrap();
     let summary = SizeSummary::new(&bucket.sums, &[]);
     let largest = summary.largest.unwrap();

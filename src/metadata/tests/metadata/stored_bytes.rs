@@ -155,8 +155,8 @@ fn record_that_needs_a_release_has_an_envelope() {
     let expected = [head, &after_checksum(&plain)[..], b"}"].concat();
     assert!(after_checksum(&wrapped) == expected, "{ADVICE}");
     for catalog in [plain, wrapped] {
- assert_eq!(Catalog::decode(catalog.encoded().clone()), Ok(catalog));
-}
+        assert_eq!(Catalog::decode(catalog.encoded().clone()), Ok(catalog));
+    }
 }
 
 /// Both buckets were written by an earlier release, and the figures are those that it printed.
