@@ -32,7 +32,7 @@ fn sizes_are_read_from_a_directory() {
     let data = stored_cluster();
     let data = data.path();
     let all = leasehold_on(data, &["sizes", "--json"]).quiet_json();
-    assert_eq!(names(&all), ["formats", "rows", "summary"]);
+    assert_eq!(names(&all), ["formats", "rows", "start_ms", "summary"]);
     let rows = all["rows"].as_array().unwrap();
     assert!(rows.len() > 40);
     let fields = [
@@ -310,7 +310,7 @@ fn invalid_arguments_exit_with_code_2_and_failures_with_1() {
         &["sizes", "--last", "0"][..],
         &["sizes", "--since", "soon"],
         &["sizes", "--json", "--csv"],
-        &["sizes", "--last", "3", "--since", "1m"],
+        &["sizes", "--last", "3", "--by", "1m"],
         &["sizes", "--url", "http://localhost:1", "--data", "x"],
         &["sizes", "--url", "localhost:1"],
         &["verify", "--url", "http://localhost:1"],

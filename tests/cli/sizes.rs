@@ -38,8 +38,14 @@ fn history_of(time: Duration) -> (tempfile::TempDir, TestServer) {
         ..Transaction::default()
     };
     let data = tempfile::tempdir().unwrap();
-    cluster::open(data.path()).invoke(copy).unwrap();
-    (data, TestServer::start(View::new(store, Status::default())))
+    cluster::open(data.path()).invoke(copy.clone()).unwrap();
+    // The server gets a copy too, so that both name the same revisions.
+    let served = Arc::new(MemoryStore::new());
+    served.invoke(copy).unwrap();
+    (
+        data,
+        TestServer::start(View::new(served, Status::default())),
+    )
 }
 
 fn sum(items: &Value, field: &str) -> u64 {

@@ -54,7 +54,7 @@ fn largest_batch_has_its_true_cause_also_after_merging() {
         ),
     ];
     for (index, (operation, cause)) in cases.into_iter().enumerate() {
-        let flags = format!("--for 28m --do {operation}+at+2m");
+        let flags = format!("--for 28m --balance off --do {operation}+at+2m");
         let [merged, kept] = ["merged", "kept"].map(|name| format!("{name}{index}"));
         run(
             folder.path(),

@@ -398,14 +398,10 @@ impl EventLoop {
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
         self.view.on_call(&call.request);
         let retry = self.waits_for_refused_calls.then(|| call.clone());
-        let now = self.machine.now();
+        let time_left = self.end - self.machine.now();
         let timing = CallTiming {
-            is_near_end: self.end - now <= self.machine.cluster_settings().timings.lease_interval,
-            simulated_wait: if self.machine.is_simulated() {
-                self.machine.cluster_time(now) - call.sent_at
-            } else {
-                Duration::ZERO
-            },
+            is_near_end: time_left <= self.machine.cluster_settings().timings.lease_interval,
+            simulated_wait: self.machine.simulated_wait(&call),
         };
         let Some(completed) = self.store.request(call, timing) else {
             return Ok(());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::Reconnects;
-use leasehold_driver::store_call::CallId;
+use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::Lease;
@@ -134,6 +134,12 @@ pub trait StateMachine: Send {
 
     /// The time that an injected fault adds to each store call.
     fn injected_store_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// How long an injected fault, such as a stall of the store, has kept a call from being carried
+    /// out until now.
+    fn simulated_wait(&self, _call: &StoreCall) -> Duration {
         Duration::ZERO
     }
 

@@ -139,7 +139,7 @@ pub(crate) struct StoreClient {
 pub(crate) struct CallTiming {
     /// Whether the process ends within a lease interval, so that a batch may be its last one.
     pub is_near_end: bool,
-    /// How long the call has waited for a simulated store that was stalled.
+    /// How long an injected fault has delayed the call so far.
     pub simulated_wait: Duration,
 }
 

@@ -345,6 +345,16 @@ impl StateMachine for SimulatedCluster {
         self.cluster.injected_store_delay()
     }
 
+    fn simulated_wait(&self, call: &StoreCall) -> Duration {
+        let wait = self.cluster.now() - call.sent_at;
+        // The usual delay of a simulated message is no fault, and would hide the measured time.
+        if wait > self.cluster.scenario().network.max_delay {
+            wait
+        } else {
+            Duration::ZERO
+        }
+    }
+
     fn draw_store_latency(&mut self) -> Duration {
         let network = &self.cluster.scenario().network;
         network.draw_store_latency(&mut self.latency_rng)

@@ -146,13 +146,13 @@ fn start(store: &MemoryStore) -> Result<Started, StartError> {
     start_driver(store, false, &given, None, &TestEnvironment::default())
 }
 
+/// The cluster record without its envelope.
 fn record_json(encoded: &[u8]) -> Value {
-    serde_json::from_slice(encoded).unwrap()
+    serde_json::from_slice::<Value>(encoded).unwrap()["record"].take()
 }
 
 fn edit_record(store: &MemoryStore, change: impl FnOnce(&mut Value)) {
     let mut record = record_json(catalog(store).encoded());
-    record.as_object_mut().unwrap().remove("crc32");
     change(&mut record);
     let rest = &record.to_string()[1..];
     let checksum = crc32fast::hash(rest.as_bytes());

@@ -254,7 +254,12 @@ fn complete_size_record() -> SizeRecord {
 fn added_fields_have_known_bytes() {
     let advice = "a stored layout has changed: see \"Stored data\" in docs/CONTRIBUTING.md";
     let mut size_record = complete_size_record();
-    assert_eq!(hex::encode(size_record.encode()), "RECORD", "{advice}");
+    assert_eq!(
+        hex::encode(size_record.encode()),
+        "04010065010118a58a0101010102170d0203040506070308066e6f6465320772657369676e0311f9cc0304d0\
+         07e803c80000002c0100006d40eba2",
+        "{advice}"
+    );
     let store = store_of([size_record.clone()]);
     size_record.revision = 1;
     assert_eq!(
@@ -263,7 +268,15 @@ fn added_fields_have_known_bytes() {
     );
     merge(&store, ClusterTime::MAX);
     let buckets = store.range(&Range::prefix(SIZE_BUCKET_PREFIX)).unwrap();
-    assert_eq!(hex::encode(&buckets[0].value), "BUCKET", "{advice}");
+    assert_eq!(
+        hex::encode(&buckets[0].value),
+        "0500026518a58a017c1801010218c189b2c4d033c189b2c4d033010101010118010101c189b2c4d03365\
+         9301a58a01c189b2c4d033659301a58a0101010101010101a58a01010101a58a010101a58a0101010101\
+         023e04021802c1a9079301c1a9079301c1a9079301c1a907027c04010065010118a58a0101010102170d\
+         0203040506070308066e6f6465320772657369676e0311f9cc0304d007e803c80000002c010000c8956b\
+         ef",
+        "{advice}"
+    );
 }
 
 #[test]

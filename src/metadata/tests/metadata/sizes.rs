@@ -194,7 +194,12 @@ proptest! {
     ) {
         let store = store_of(size_records.clone());
         let before = report(&store, HOUR);
-        prop_assert_eq!(&before.summary, &SizeSummary::of(&size_records));
+        let numbered = size_records.iter().zip(1..).map(|(size_record, revision)| {
+            let mut numbered = size_record.clone();
+            numbered.revision = revision;
+            numbered
+        });
+        prop_assert_eq!(&before.summary, &SizeSummary::of(&numbered.collect::<Vec<_>>()));
         for time in times {
             merge(&store, time);
             let after = report(&store, HOUR);
