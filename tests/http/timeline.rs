@@ -104,6 +104,41 @@ fn leases_by_holder_are_recorded_when_they_change() {
 }
 
 #[test]
+fn removed_node_stays_for_as_long_as_an_entry_has_its_leases() {
+    let server = empty_server();
+    show(
+        &server.view,
+        1_000,
+        [(NodeState::Up, 4), (NodeState::Up, 6)],
+    );
+    server.view.update_status(|status| {
+        status.nodes.remove(0);
+        status.nodes[0].leases = 10;
+    });
+    let timeline_at = |time| {
+        server.view.update_status(|status| status.time = time);
+        server.view.update_timeline();
+        get(&server.url, "/v1/timeline")
+    };
+    let expected = json!({
+        "events": [],
+        "nodes": ["node2", "node1"],
+        "holders": [
+            {"time": 1_000, "groups": 10, "leases": [6, 4]},
+            {"time": 2_000, "groups": 10, "leases": [10, 0]},
+        ],
+    });
+    assert_eq!(timeline_at(2_000), expected);
+    assert_eq!(timeline_at(HOUR + 1_999), expected);
+    let expected = json!({
+        "events": [],
+        "nodes": ["node2"],
+        "holders": [{"time": 2_000, "groups": 10, "leases": [10]}],
+    });
+    assert_eq!(timeline_at(HOUR + 2_000), expected);
+}
+
+#[test]
 fn end_of_a_short_outage_is_recorded_at_once() {
     let server = empty_server();
     for (time, state) in [(1_000, NodeState::Paused), (1_500, NodeState::CutOff)] {

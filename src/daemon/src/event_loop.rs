@@ -115,7 +115,7 @@ impl EventLoop {
         // The view always has the plain store. If `store` is another object, it is the wrapper that
         // injects faults.
         let has_injected_faults = !Arc::ptr_eq(&store.store, view.store());
-        Ok(Self {
+        let event_loop = Self {
             store: StoreClient::new(
                 store,
                 recovered.revision,
@@ -137,7 +137,11 @@ impl EventLoop {
             refused_call: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
-        })
+        };
+        event_loop
+            .view
+            .publish_settings(&*event_loop.machine, recovered.changed_settings);
+        Ok(event_loop)
     }
 
     /// The cluster time after which the event loop ends, if it has an end.

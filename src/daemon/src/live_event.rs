@@ -7,6 +7,7 @@ use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::SizeRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// An event for subscribers. Times are cluster time in milliseconds since the Unix epoch.
 ///
@@ -70,6 +71,20 @@ pub enum LiveEvent {
         /// Name of the node.
         name: NodeName,
     },
+    /// A node was removed from the cluster.
+    NodeRemoved {
+        /// Time of the event.
+        time: u64,
+        /// Name of the node.
+        name: NodeName,
+    },
+    /// Settings of the cluster have changed, such as the stored format.
+    SettingsChanged {
+        /// Time of the event.
+        time: u64,
+        /// The new values, by the names that the settings have in a settings file.
+        settings: Map<String, Value>,
+    },
 }
 
 impl LiveEvent {
@@ -87,6 +102,8 @@ impl LiveEvent {
             Self::DriverActive { .. } => "driver-active",
             Self::NodeUp { .. } => "node-up",
             Self::NodeDown { .. } => "node-down",
+            Self::NodeRemoved { .. } => "node-removed",
+            Self::SettingsChanged { .. } => "settings-changed",
         }
     }
 

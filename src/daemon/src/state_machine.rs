@@ -21,6 +21,7 @@ use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::Started;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
+use serde_json::{Map, Value};
 
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::DaemonOutput;
@@ -202,6 +203,8 @@ pub struct Recovered<M> {
     pub update: Option<Arc<LeaseUpdate>>,
     /// Whether the store already had the cluster before this start.
     pub resumed: bool,
+    /// The settings of the stored cluster that this start has changed, with their new values.
+    pub changed_settings: Map<String, Value>,
 }
 
 impl<M> Recovered<M> {
@@ -214,6 +217,7 @@ impl<M> Recovered<M> {
             state: started.leases.state,
             update,
             resumed: started.is_resumed,
+            changed_settings: started.changed_settings,
         }
     }
 }

@@ -37,6 +37,9 @@ pub(crate) struct Timeline {
     holders: VecDeque<HolderCounts>,
     /// The names of the nodes, in the order of the counts in each entry of `holders`.
     nodes: Vec<NodeName>,
+    /// The number of names at the start of `nodes` that belong to the cluster. The other nodes
+    /// have been removed.
+    members: usize,
 }
 
 /// Number of leases of each node, from a time until that of the next entry.
@@ -64,6 +67,11 @@ impl Timeline {
         self.events.iter().map(|(_, event)| event)
     }
 
+    /// The nodes to which the counts belong: those of the cluster, and then the removed ones.
+    pub(crate) fn nodes(&self) -> &[NodeName] {
+        &self.nodes
+    }
+
     /// The leases by holder, oldest first.
     pub(crate) fn into_holders(self) -> Vec<HolderCounts> {
         self.holders.into()
@@ -88,19 +96,8 @@ impl Timeline {
             self.events.pop_front();
         }
         let names = status.nodes.iter().map(|node| &node.name);
-        if !names.clone().eq(&self.nodes) {
-            // The list of nodes has changed, and a new node can be anywhere in it. Rearrange the
-            // counts of all earlier entries to match, with 0 for a new node.
-            let earlier = std::mem::replace(&mut self.nodes, names.clone().cloned().collect());
-            let indexes: Vec<_> = names
-                .map(|name| earlier.iter().position(|other| other == name))
-                .collect();
-            for counts in &mut self.holders {
-                let leases = indexes
-                    .iter()
-                    .map(|index| index.map_or(0, |index| counts.leases[index]));
-                counts.leases = leases.collect();
-            }
+        if !names.eq(self.nodes.iter().take(self.members)) {
+            self.arrange_nodes(status);
         }
         // Cluster time goes back if this driver's clock was fast and has been corrected. Drop the
         // entries that are then in the future.
@@ -111,7 +108,8 @@ impl Timeline {
         {
             self.holders.pop_back();
         }
-        let max_holders = MAX_HOLDER_VALUES / status.nodes.len().max(1);
+        let max_holders = MAX_HOLDER_VALUES / self.nodes.len().max(1);
+        let mut has_dropped_entries = false;
         while self
             .holders
             .get(1)
@@ -119,15 +117,21 @@ impl Timeline {
             || self.holders.len() > max_holders
         {
             self.holders.pop_front();
+            has_dropped_entries = true;
         }
+        if has_dropped_entries && self.nodes.len() > self.members {
+            self.arrange_nodes(status);
+        }
+        let mut leases: Vec<_> = status
+            .nodes
+            .iter()
+            .map(NodeStatus::serving_leases)
+            .collect();
+        leases.resize(self.nodes.len(), 0);
         let counts = HolderCounts {
             time: status.cluster_time(),
             groups: status.groups,
-            leases: status
-                .nodes
-                .iter()
-                .map(NodeStatus::serving_leases)
-                .collect(),
+            leases,
         };
         let is_new = self.holders.back().is_none_or(|last| {
             let is_equal = last.groups == counts.groups && last.leases == counts.leases;
@@ -139,6 +143,33 @@ impl Timeline {
         });
         if is_new {
             self.holders.push_back(counts);
+        }
+    }
+
+    /// Orders the counts of all entries like the nodes of the status, with 0 for a new node. A
+    /// removed node stays at the end for as long as an entry has leases of it, because these
+    /// partitions would otherwise seem not to have been served.
+    fn arrange_nodes(&mut self, status: &Status) {
+        let earlier = std::mem::take(&mut self.nodes);
+        self.nodes
+            .extend(status.nodes.iter().map(|node| node.name.clone()));
+        self.members = self.nodes.len();
+        for (index, name) in earlier.iter().enumerate() {
+            let has_leases = |counts: &HolderCounts| counts.leases[index] > 0;
+            if !self.nodes.contains(name) && self.holders.iter().any(has_leases) {
+                self.nodes.push(name.clone());
+            }
+        }
+        if self.nodes == earlier {
+            return;
+        }
+        let index_of = |name| earlier.iter().position(|other| other == name);
+        let indexes: Vec<_> = self.nodes.iter().map(index_of).collect();
+        for counts in &mut self.holders {
+            let leases = indexes
+                .iter()
+                .map(|index| index.map_or(0, |index| counts.leases[index]));
+            counts.leases = leases.collect();
         }
     }
 }

@@ -21,11 +21,13 @@ use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 use leasehold_metadata::records::StoredState;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_sketch::statistics::KeySnapshot;
+use serde_json::{Map, Value};
 use tracing::{Level, debug, enabled, info, warn};
 
 use crate::DaemonError;
@@ -323,8 +325,30 @@ impl ViewUpdater {
             ) => {
                 view.set_tables(cluster.catalog().tables());
             }
+            DaemonEvent::Catalog(CatalogChange::Settings(settings)) => {
+                self.publish_settings(cluster, settings.clone());
+            }
+            DaemonEvent::Catalog(CatalogChange::MemberState(name, MemberState::Removed)) => {
+                view.publish(LiveEvent::NodeRemoved {
+                    time: time.millis(),
+                    name: name.clone(),
+                });
+            }
             DaemonEvent::Local(event) => self.on_local_event(cluster, time, event),
             _ => {}
+        }
+    }
+
+    /// Publishes the new values of the cluster's settings that have changed, if there are any.
+    pub(crate) fn publish_settings(
+        &self,
+        cluster: &dyn StateMachine,
+        settings: Map<String, Value>,
+    ) {
+        if !settings.is_empty() {
+            let time = cluster.cluster_time(cluster.now()).millis();
+            self.view
+                .publish(LiveEvent::SettingsChanged { time, settings });
         }
     }
 

@@ -172,7 +172,8 @@ fn reading() -> Vec<RouteMethod> {
             .summary("events", "Event stream")
             .details(
                 "Server-sent events: `granted`, `elected`, `denied`, `expired`, `stored`, `write-unconfirmed`, \
-                 `driver-active`, `node-up`, `node-down`, `operation`, `outage`, and `lagged` if the client has missed events. \
+                 `driver-active`, `node-up`, `node-down`, `node-removed`, `settings-changed`, `operation`, `outage`, \
+                 and `lagged` if the client has missed events. \
                  docs/HTTP.md describes the data of each event. The stream ends when the server shuts down.",
             )
             .media("Success", &["text/event-stream"]),

@@ -10,6 +10,7 @@ use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
+use serde_json::{Map, Value};
 
 use crate::catalog::Catalog;
 use crate::catalog::duration::duration_text;
@@ -68,6 +69,8 @@ pub struct Started {
     pub config: ClusterConfig,
     /// What has changed in the stored cluster, for the user.
     pub notes: Vec<String>,
+    /// The settings of the stored cluster that this start has changed, with their new values.
+    pub changed_settings: Map<String, Value>,
     /// The leases that the store had.
     pub leases: StoredLeases,
     /// Whether the store had a cluster record before, so that an existing cluster continues.
@@ -245,10 +248,15 @@ impl Start {
                 confirm_not_nested(store, RECORD_KEY, catalog.encoded())?;
             }
         }
+        let changed_settings = match &self.replaced.catalog {
+            Some(old) => catalog.settings().changes_since(old.settings()),
+            None => Map::new(),
+        };
         Ok(Some(Started {
             catalog: Arc::new(catalog),
             config: self.config,
             notes: self.notes,
+            changed_settings,
             leases: self.leases,
             is_resumed,
         }))

@@ -316,7 +316,8 @@ pub(crate) struct RenewalList {
 pub(crate) struct TimelineResponse {
     /// Events, oldest first. At most 1,000.
     pub events: Vec<Arc<LiveEvent>>,
-    /// Names of the nodes.
+    /// Names of the nodes of the cluster, and then those of the removed nodes that have held
+    /// leases in this time.
     pub nodes: Vec<NodeName>,
     /// Leases of these nodes, oldest first. An entry for each change, at most one per second.
     pub holders: Vec<HolderCounts>,

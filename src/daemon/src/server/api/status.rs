@@ -114,10 +114,9 @@ pub(crate) async fn timeline(
 ) -> Result<Response, ApiError> {
     app.respond_json(|view| {
         let timeline = view.timeline();
-        let nodes = view.status().nodes.into_iter();
         Ok(TimelineResponse {
             events: timeline.events().cloned().collect(),
-            nodes: nodes.map(|node| node.name).collect(),
+            nodes: timeline.nodes().to_vec(),
             holders: timeline.into_holders(),
         })
     })
