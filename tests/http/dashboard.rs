@@ -1,50 +1,34 @@
 //! The dashboard in a real browser.
 
-use std::process::Stdio;
+mod changes;
+mod cluster;
+mod health;
+mod holders;
+mod peaks;
+mod range;
 
-use leasehold_test_util::RunningProcess;
-
+use self::cluster::Cluster;
 use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::server::serve_simulation;
-use crate::support::{exchange, load, program, wait_for_instance};
+use crate::support::{exchange, load};
 
 /// The button that crashes or starts the selected node.
 const KILL: &str = "document.querySelector('.kill')";
 
 const SELECT_NODE2: &str = "document.querySelector('.node[data-node=node2]').click()";
 
-/// A `leasehold run` process.
-struct Cluster {
-    _process: RunningProcess,
-    url: String,
-    _folder: tempfile::TempDir,
-}
-
-impl Cluster {
-    fn start(arguments: &[&str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("data");
-        let mut process = program()
-            .args(["run", "--listen", "127.0.0.1:0", "--tables", "40", "--data"])
-            .arg(&data)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let url = wait_for_instance(&data, &mut process).url;
-        Self {
-            _process: RunningProcess(process),
-            url,
-            _folder: folder,
-        }
-    }
-}
-
 /// An expression for the text of an element.
 fn text(id: &str) -> String {
     format!("document.getElementById('{id}').textContent")
+}
+
+fn text_of(browser: &Browser, id: &str) -> String {
+    browser.value(&text(id)).as_str().unwrap().to_owned()
+}
+
+/// Waits until the text of an element matches a regular expression.
+fn wait_for_text(browser: &Browser, id: &str, pattern: &str) {
+    browser.wait(&format!("/{pattern}/.test({})", text(id)));
 }
 
 fn is_visible(id: &str) -> String {
@@ -99,8 +83,7 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     let browser = Browser::open();
     let cluster = Cluster::start(&["--nodes", "5"]);
     browser.visit(&cluster.url);
-    let wait_for_text =
-        |id: &str, pattern: &str| browser.wait(&format!("/{pattern}/.test({})", text(id)));
+    let wait_for_text = |id: &str, pattern: &str| wait_for_text(&browser, id, pattern);
     let wait_for_lines = |id: &str, count: usize| {
         browser.wait(&format!(
             "document.querySelectorAll('#{id} .labels li').length === {count}"
@@ -125,8 +108,9 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
         ))
     };
     assert_eq!(count_on_screen(".chart"), 4);
-    // Seven buttons are for the selected node, and one is for the driver.
-    assert_eq!(count_on_screen(".overview button"), 8);
+    // Seven buttons are for the selected node, one is for the driver, and one for the largest
+    // batch.
+    assert_eq!(count_on_screen(".overview button"), 9);
     let misleading = "document.body.innerText.match(/snapshot|delta|not served/i)";
     assert!(browser.value(misleading).is_null());
     let asks_for_peers = "performance.getEntries().some(({ name }) => name.endsWith('v1/peers'))";
@@ -142,7 +126,8 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     browser.value("document.getElementById('reset-zoom').click()");
 
     // With deltas, no format has the stored size, so it gets its own row and line.
-    browser.value("(layout.value = 'delta', layout.onchange())");
+    browser.value("(layout.value = 'delta', layout.onchange(), store.requestSubmit())");
+    browser.click("#confirm-yes");
     wait_for_text("saving-details", "stored as compact with deltas");
     browser.wait(&is_visible("format-stored"));
     browser.wait(&is_visible("snapshot"));
@@ -470,7 +455,7 @@ fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
     assert_eq!(browser.value(&is_visible("create")), true);
 
     // Each control asks first, and Enter cancels.
-    let choose_format = "(format.value = 'naive', format.onchange(), 0)";
+    let choose_format = "(format.value = 'naive', format.onchange(), store.requestSubmit())";
     for control in [
         choose_format,
         "create.requestSubmit()",
@@ -490,6 +475,7 @@ fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
     browser.value(choose_format);
     browser.press(&format!("{TAB}{ENTER}"));
     driver.until("the format has changed", |status| status.format == "naive");
+    wait_for_text(&browser, "events", "format changed to naive");
 
     let status = driver.status();
     let holder = status.nodes.iter().max_by_key(|node| node.leases).unwrap();

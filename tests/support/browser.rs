@@ -12,6 +12,10 @@ use tempfile::TempDir;
 pub const TAB: &str = "\u{e004}";
 /// WebDriver's code of the Enter key.
 pub const ENTER: &str = "\u{e007}";
+/// WebDriver's code of the Escape key.
+pub const ESCAPE: &str = "\u{e00c}";
+/// WebDriver's code of the key with the arrow that points down.
+pub const ARROW_DOWN: &str = "\u{e015}";
 
 /// A browser window. Dropping it ends the browser and `chromedriver`.
 pub struct Browser {
@@ -95,9 +99,43 @@ impl Browser {
             {"type": "pointerMove", "origin": "pointer", "x": distance, "y": 0},
             {"type": "pointerUp", "button": 0},
         ]);
+        self.use_mouse(&actions);
+    }
+
+    /// Clicks on an element with the mouse. Fails if the element is hidden or covered.
+    pub fn click(&self, selector: &str) {
+        let query = json!({"using": "css selector", "value": selector});
+        let found = post(&format!("{}/element", self.session), &query);
+        let (_, id) = found.as_object().unwrap().iter().next().unwrap();
+        let url = format!("{}/element/{}/click", self.session, id.as_str().unwrap());
+        post(&url, &json!({}));
+    }
+
+    /// Clicks with the mouse at a point of the window, in pixels.
+    pub fn click_at(&self, x: u64, y: u64) {
+        self.use_mouse(&json!([
+            {"type": "pointerMove", "origin": "viewport", "x": x, "y": y},
+            {"type": "pointerDown", "button": 0},
+            {"type": "pointerUp", "button": 0},
+        ]));
+    }
+
+    fn use_mouse(&self, actions: &Value) {
         let mouse = json!({"type": "pointer", "id": "mouse", "actions": actions});
         let url = format!("{}/actions", self.session);
         post(&url, &json!({"actions": [mouse]}));
+    }
+
+    /// Loads the page again, and waits until it is loaded.
+    pub fn reload(&self) {
+        post(&format!("{}/refresh", self.session), &json!({}));
+    }
+
+    /// Sets the browser's time zone, such as `Europe/Paris`.
+    pub fn emulate_time_zone(&self, zone: &str) {
+        let command =
+            json!({"cmd": "Emulation.setTimezoneOverride", "params": {"timezoneId": zone}});
+        post(&format!("{}/goog/cdp/execute", self.session), &command);
     }
 
     /// Emulates the screen of a phone.

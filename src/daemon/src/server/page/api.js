@@ -7,10 +7,12 @@ const STORAGE_KEY = 'leasehold-token';
 
 // The link that a driver creates for its user has the token in the fragment, which a browser sends neither to the server nor
 // in a Referer. Take it out of the address bar and the tab's history before the first request.
-const linkedToken = new URLSearchParams(location.hash.slice(1)).get('token');
+const fragment = new URLSearchParams(location.hash.slice(1));
+const linkedToken = fragment.get('token');
 if (linkedToken) {
   sessionStorage.setItem(STORAGE_KEY, linkedToken);
-  history.replaceState(null, '', location.pathname + location.search);
+  fragment.delete('token');
+  history.replaceState(null, '', location.pathname + location.search + (fragment.size > 0 ? `#${fragment}` : ''));
 }
 
 /** A failed request. For an error response it has the server's message. */

@@ -7,11 +7,11 @@ import { colour } from './colours.js';
 import { element, setText } from './dom.js';
 import { bytes, compact, count, dayAndClock, duration, percent } from './format.js';
 import { loaded } from './history.js';
-import { lengthOf, outagesIn } from './outages.js';
+import { lengthOf, outageMark, outagesIn } from './outages.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
-/** @typedef {Omit<import('./history.js').Bucket, 'formats'>} Bucket */
+/** @typedef {Omit<import('./history.js').Bucket, 'formats' | 'record_bytes' | 'largest_bytes' | 'largest'>} Bucket */
 
 const DAY = 86_400_000;
 /** Ticks of the durations of outages, milliseconds. */
@@ -183,7 +183,7 @@ function drawDurations(u) {
     ctx.beginPath();
     ctx.arc(x, y, radius, 0, 7);
     ctx.fill();
-    u.marks.push({ outage, left: x, right: x, top: y, bottom: y });
+    u.marks.push({ ...outageMark(outage), left: x, right: x, top: y, bottom: y });
   }
   ctx.restore();
 }

@@ -1,12 +1,17 @@
 // @ts-check
-// Mouse and touch in a chart: a drag zooms, and a click on the mark of an outage opens it.
+// Mouse and touch in a chart: a drag zooms, and a click on the mark of an outage or a peak opens it.
 
-import { describeOutage, openOutage } from './outages.js';
 import { zoom } from './range.js';
 
 /**
- * The area of an outage in a chart, in pixels of the canvas.
- * @typedef {{ outage: import('./history.js').Outage, left: number, right: number, top: number, bottom: number }} Mark
+ * An area of a chart that reacts to the pointer, in pixels of the canvas. `describe` gives its tooltip.
+ * @typedef {{ left: number, right: number, top: number, bottom: number, describe: () => string, open: () => void }} Mark
+ */
+
+/**
+ * The parts of a chart of uPlot that are needed to draw marks. Lengths are pixels of the canvas.
+ * @typedef {{ ctx: CanvasRenderingContext2D, bbox: { left: number, top: number, width: number, height: number },
+ *   valToPos: (value: number, scale: 'x' | 'y', inCanvas: true) => number, marks: Mark[] }} Plot
  */
 
 /** A shorter drag is a click, pixels. */
@@ -21,7 +26,7 @@ export function handlePointer(u) {
   /** Where the pointer went down. @type {number | null} */
   let start = null;
   let isDrag = false;
-  /** The outage where the pointer went up. A click has only rounded coordinates. @type {Mark['outage'] | null} */
+  /** The mark where the pointer went up. A click has only rounded coordinates. @type {Mark | null} */
   let clicked = null;
   const position = (/** @type {PointerEvent} */ event) => Math.max(0, Math.min(event.offsetX, over.clientWidth));
   const highlight = (/** @type {number} */ left, /** @type {number} */ width) =>
@@ -33,8 +38,7 @@ export function handlePointer(u) {
   };
   over.onpointermove = (event) => {
     if (start === null) {
-      const outage = outageUnder(u, event);
-      over.title = outage ? describeOutage(outage) : '';
+      over.title = markUnder(u, event)?.describe() ?? '';
       return;
     }
     const width = Math.abs(position(event) - start);
@@ -42,7 +46,7 @@ export function handlePointer(u) {
     highlight(Math.min(start, position(event)), isDrag ? width : 0);
   };
   over.onpointerup = (event) => {
-    clicked = isDrag ? null : outageUnder(u, event);
+    clicked = isDrag ? null : markUnder(u, event);
     const { left, width } = u.select;
     if (start !== null && isDrag) zoom(u.posToVal(left, 'x') * 1e3, u.posToVal(left + width, 'x') * 1e3);
   };
@@ -50,20 +54,19 @@ export function handlePointer(u) {
     start = null;
     highlight(0, 0);
   };
-  over.onclick = () => {
-    if (clicked) openOutage(clicked.number);
-  };
+  over.onclick = () => clicked?.open();
 }
 
-/** The outage with the nearest mark within reach. @param {any} u @param {PointerEvent} event */
-function outageUnder(u, event) {
+/** The nearest mark within reach. Of marks that overlap, it is the last one. @param {any} u @param {PointerEvent} event */
+function markUnder(u, event) {
   const scale = devicePixelRatio;
   const [x, y] = [u.bbox.left + event.offsetX * scale, u.bbox.top + event.offsetY * scale];
   let reach = (event.pointerType === 'touch' ? TOUCH_REACH : MOUSE_REACH) * scale;
   let nearest = null;
-  for (const { outage, left, right, top, bottom } of /** @type {Mark[]} */ (u.marks ?? [])) {
+  for (const mark of /** @type {Mark[]} */ (u.marks ?? [])) {
+    const { left, right, top, bottom } = mark;
     const distance = Math.hypot(Math.max(left - x, 0, x - right), Math.max(top - y, 0, y - bottom));
-    if (distance <= reach) [reach, nearest] = [distance, outage];
+    if (distance <= reach) [reach, nearest] = [distance, mark];
   }
   return nearest;
 }

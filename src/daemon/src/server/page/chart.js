@@ -3,11 +3,12 @@
 // ends of the lines instead of a legend.
 
 import { handlePointer } from './chart-pointer.js';
+import { addStartNote, shadeBeforeStart } from './chart-start.js';
 import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
 import { clock, tick } from './format.js';
-import { endOf, outagesIn, updateOutageList } from './outages.js';
+import { endOf, outageMark, outagesIn, updateOutageList } from './outages.js';
 import { isZoomed, recentRange, shown, updateRange } from './range.js';
 import { onChange } from './redraw.js';
 import { setTerm } from './terms.js';
@@ -66,9 +67,12 @@ export function highestWithoutOutlier(columns) {
   return Math.max(...limits);
 }
 
-/** The row at the right edge of a zoomed chart, or `null` for the last one. @param {(number | null)[]} times */
+/**
+ * The row at the right edge of a zoomed chart, or `null` for the last one. It is -1 if all rows are later.
+ * @param {(number | null)[]} times
+ */
 export const edgeRow = (times) =>
-  isZoomed() && shown.isRecent ? Math.max(0, times.findLastIndex((time) => (time ?? 0) * 1e3 <= shown.to)) : null;
+  isZoomed() && shown.isRecent ? times.findLastIndex((time) => (time ?? 0) * 1e3 <= shown.to) : null;
 
 /**
  * Describes the values at the cursor, or the last ones.
@@ -93,12 +97,15 @@ export function showValues(id, times, row, text) {
  * @param {boolean} [options.times] whether the time axis has labels
  * @param {'few' | 'all' | 'own'} [options.outages] `few`: marks outages only as bands (default). `all`: marks many
  *   at the upper edge. `own`: `draw` draws them, and adds them to `u.marks`
+ * @param {() => import('./chart-start.js').Start} [options.start] of data that is not stored
  * @param {() => object[]} [options.bands] filled areas between two lines
  * @param {(u: any) => void} [options.draw] draws on top
  * @param {(row: number | null) => void} [options.onCursor] describes a row, or the last one
  */
 export function chart(options) {
   const box = element(options.id);
+  box.classList.toggle('timed', Boolean(options.times));
+  const updateStartNote = options.start && addStartNote(box, options.start);
   /** @type {any} */
   let plot = null;
   let lines = -1;
@@ -112,6 +119,7 @@ export function chart(options) {
   };
   const update = () => {
     if (box.clientWidth === 0) return;
+    updateStartNote?.();
     if (!plot || lines !== options.series().length) build();
     else plot.setData(options.data());
     if (plot.cursor.idx == null) options.onCursor?.(null);
@@ -147,6 +155,7 @@ function plotOptions(options, series, size) {
   };
   const drawMarks = (/** @type {any} */ u) => {
     u.marks = [];
+    if (options.start) shadeBeforeStart(u, options.start());
     if (options.outages !== 'own') drawOutages(u, options.outages === 'all');
     // The page has only the faults of the last hour.
     if (!options.range || shown.isRecent) drawFaults(u);
@@ -157,7 +166,8 @@ function plotOptions(options, series, size) {
     legend: { show: false },
     // The drag of uPlot does not work with touch.
     cursor: { y: false, bind: { mousedown: () => null, dblclick: () => null }, drag: { x: false, click: () => {} }, points: { show: false }, sync: { key: 'time' } },
-    scales: { x: { range }, y: options.y },
+    // As plain numbers, times get their ticks at round times of UTC, and not of the browser's zone.
+    scales: { x: { time: false, range }, y: options.y },
     axes: [timeAxis, { ...axis, size: rem(4), gap: rem(0.4), ...options.axis }],
     series: [{}, ...series],
     bands: options.bands?.() ?? [],
@@ -192,7 +202,7 @@ function drawOutages(u, marksMany) {
     ctx.fillRect(left, top, right - left, height);
     ctx.fillStyle = colour('--mark');
     ctx.fillRect(left, top, right - left, edge);
-    u.marks.push({ outage, left, right, top, bottom: top + height });
+    u.marks.push({ ...outageMark(outage), left, right, top, bottom: top + height });
   }
   ctx.restore();
 }

@@ -11,7 +11,8 @@ import { notify } from './redraw.js';
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
- *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
+ *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null,
+ *   outages: number, open_outages: number, without_candidate: number, lease_wait: string | null,
  *   compaction_warning: string | null,
  *   format_sample: import('./formats.js').FormatSample | null,
  *   commit_times: import('./formats.js').CommitTimes | null,
@@ -24,6 +25,8 @@ export const cluster = {
   status: null,
   /** @type {{ state: 'new' | 'live' | 'lost', since: number, retryAt: number, reason: string }} */
   connection: { state: 'new', since: Date.now(), retryAt: 0, reason: '' },
+  /** Since when the server has not answered, if that is too long. Milliseconds of real time. @type {number | null} */
+  staleSince: null,
   /** Cluster time that passes per real time. `null` until measured. @type {number | null} */
   speed: null,
   /** The newest known cluster time, and when the page received it. */

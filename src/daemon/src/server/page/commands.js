@@ -8,14 +8,15 @@ import { element, setText } from './dom.js';
 let timer = 0;
 
 /**
- * Sends a change to the server and shows the result. Asks first if the cluster is real, or if something is deleted.
+ * Sends a change to the server and shows the result. Asks first if the cluster is real, if something is deleted, or if a
+ * setting changes.
  * @param {string} action what the change does, such as `Drain node1`
  * @param {string} method @param {string} path @param {object} [body]
  * @param {(response: any) => string} [describe]
  * @returns {Promise<boolean>} whether the server has accepted the change
  */
 export async function sendCommand(action, method, path, body, describe = (response) => response.accepted) {
-  if ((isDriver() || method === 'DELETE') && !(await confirmChange(action))) return false;
+  if ((isDriver() || method === 'DELETE' || method === 'PATCH') && !(await confirmChange(action))) return false;
   try {
     showResult(`Done: ${describe(await sendJson(method, path, body))}`, false);
     return true;

@@ -29,6 +29,18 @@ export function create(name, className = '', ...children) {
 }
 
 /**
+ * Closes a dialog after a click on a button, or beside the dialog.
+ * @param {HTMLDialogElement} dialog whose content covers it, so that only the backdrop has the dialog as its target
+ * @param {HTMLElement} button
+ */
+export function makeDismissible(dialog, button) {
+  button.onclick = () => dialog.close();
+  dialog.onpointerdown = ({ target }) => {
+    if (target === dialog) dialog.close();
+  };
+}
+
+/**
  * Updates a list to a number of items. Reuses existing items, so that they keep the focus.
  * @param {HTMLElement} list @param {number} length
  * @param {(i: number) => HTMLElement} createItem @param {(item: HTMLElement, i: number) => void} updateItem

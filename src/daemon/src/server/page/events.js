@@ -6,7 +6,7 @@ import { count, plural } from './format.js';
 
 /**
  * `label` is a shorter text. `count` is the number of partitions, leases or events. Outages are in history.js.
- * @typedef {'fault' | 'operation' | 'unconfirmed' | 'down' | 'up' | 'driver' | 'outage' | 'changed' | 'missed'} Kind
+ * @typedef {'fault' | 'operation' | 'unconfirmed' | 'down' | 'up' | 'removed' | 'driver' | 'outage' | 'changed' | 'missed'} Kind
  * @typedef {{ time: number, kind: Kind, text: string, label?: string, count?: number }} Entry
  */
 
@@ -14,6 +14,9 @@ const MAX_ENTRIES = 1_500;
 
 /** Oldest first. @type {Entry[]} */
 export const events = [];
+
+/** The nodes that were removed. When such a node stops, that is no fault. @type {Set<string>} */
+const removedNodes = new Set();
 
 /** Adds an event of the server, if it belongs into the list. @param {any} event */
 export function addEvent(event) {
@@ -48,9 +51,18 @@ function entryOf(event) {
       return { time, kind: 'unconfirmed', text: `write unconfirmed: ${event.reason}` };
     case 'driver-active':
       return { time, kind: 'driver', text: isDriver() ? 'this driver active' : `driver ${event.driver} active` };
+    case 'settings-changed': {
+      const changes = Object.entries(event.settings).map(([name, value]) => `${name} changed to ${value}`);
+      return { time, kind: 'operation', text: changes.join(', ') };
+    }
+    case 'node-removed':
+      removedNodes.add(event.name);
+      return { time, kind: 'removed', text: `${event.name} removed` };
     case 'node-up':
+      removedNodes.delete(event.name);
       return { time, kind: 'up', text: `${event.name} up` };
     case 'node-down':
+      if (removedNodes.has(event.name)) return null;
       return { time, kind: 'down', text: `${event.name} ${isDriver() ? 'not reporting' : 'down'}` };
     case 'stored': {
       // A new lease is granted, then accepted and published. One entry is enough.

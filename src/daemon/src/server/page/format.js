@@ -4,10 +4,12 @@
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const compactFormat = new Intl.NumberFormat('en', { notation: 'compact' });
-const clockTime = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
-const minute = new Intl.DateTimeFormat('en-GB', { timeStyle: 'short' });
-const dayOfYear = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' });
-const day = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium' });
+/** All times are in UTC, like those of the commands. @param {Intl.DateTimeFormatOptions} options */
+const utc = (options) => new Intl.DateTimeFormat('en-GB', { ...options, timeZone: 'UTC' });
+const clockTime = utc({ timeStyle: 'medium' });
+const minute = utc({ timeStyle: 'short' });
+const dayOfYear = utc({ day: 'numeric', month: 'short' });
+const day = utc({ dateStyle: 'medium' });
 
 /** 25,000 @param {number} n */
 export const count = (n) => whole.format(n);
@@ -24,27 +26,30 @@ export function bytes(n) {
   return `${short.format(n / 1e3 ** unit)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][unit]}`;
 }
 
-/** 14:03:05 in the time zone of the browser. @param {number} ms since the epoch */
-export const clock = (ms) => clockTime.format(ms);
+/** 14:03:05 UTC @param {number} ms since the epoch */
+export const clock = (ms) => `${clockTime.format(ms)} UTC`;
 
-/** 17 Dec 2026 @param {number} ms since the epoch */
-export const date = (ms) => day.format(ms);
-
-/** 17 Dec 14:03:05 @param {number} ms since the epoch */
+/** 17 Dec 14:03:05 UTC @param {number} ms since the epoch */
 export const dayAndClock = (ms) => `${dayOfYear.format(ms)} ${clock(ms)}`;
 
-/** A label of a time axis: 14:03:05, 14:03, or 17 Dec at midnight. @param {number} ms @param {boolean} withSeconds */
+/** 17 Dec 2026, 14:03:05 UTC @param {number} ms since the epoch */
+export const dateAndClock = (ms) => `${day.format(ms)}, ${clock(ms)}`;
+
+/**
+ * A label of a time axis: 14:03:05, 14:03, or 17 Dec at midnight. The axis names the zone once, at its end.
+ * @param {number} ms @param {boolean} withSeconds
+ */
 export function tick(ms, withSeconds) {
-  if (withSeconds) return clock(ms);
+  if (withSeconds) return clockTime.format(ms);
   return minute.format(ms) === '00:00' ? dayOfYear.format(ms) : minute.format(ms);
 }
 
-/** Two times, with less detail if they are far apart: 17 Nov to 17 Dec 2026 @param {number} from @param {number} to */
+/** Two times, exact to the second: 17 Dec 14:00 to 14:30 UTC @param {number} from @param {number} to */
 export function timeRange(from, to) {
-  if (to - from > 7 * 86400e3) return `${(to - from > 300 * 86400e3 ? day : dayOfYear).format(from)} to ${date(to)}`;
-  const time = to - from > 600e3 ? minute : clockTime;
-  const lastDay = date(from) === date(to) ? '' : `${dayOfYear.format(to)} `;
-  return `${dayOfYear.format(from)} ${time.format(from)} to ${lastDay}${time.format(to)}`;
+  const time = from % 60e3 === 0 && to % 60e3 === 0 ? minute : clockTime;
+  const date = to - from > 300 * 86400e3 ? day : dayOfYear;
+  const lastDay = day.format(from) === day.format(to) ? '' : `${date.format(to)} `;
+  return `${date.format(from)} ${time.format(from)} to ${lastDay}${time.format(to)} UTC`;
 }
 
 /** The two largest units, as the commands print them: 850ms, 2.5s, 4h 35m, 7d 1h @param {number} ms @returns {string} */

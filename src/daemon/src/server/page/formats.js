@@ -7,6 +7,7 @@ import { cluster } from './cluster.js';
 import { create, element, setText } from './dom.js';
 import { bytes, clock, comparison, dayAndClock, micros, plural } from './format.js';
 import { loaded } from './history.js';
+import { currentPeaks, drawPeaks } from './peak-marks.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
@@ -117,7 +118,8 @@ function startChart(id, field, currentPoints) {
       distr: 3,
       range: (/** @type {any} */ _, /** @type {number} */ low) => {
         const padding = isSize ? 2.5 : 1.5;
-        return low > 0 && low < Infinity ? [low / padding, highestWithoutOutlier(columns()) * padding] : [10, 1e3];
+        const high = Math.max(highestWithoutOutlier(columns()), isSize ? (currentPeaks()[0]?.bytes ?? 0) : 0);
+        return low > 0 && low < Infinity ? [low / padding, high * padding] : [10, 1e3];
       },
     },
     axis: {
@@ -137,6 +139,7 @@ function startChart(id, field, currentPoints) {
         strong: line.name === storedLine(),
       }));
       drawLabels(u, labels);
+      if (isSize) drawPeaks(u);
     },
     onCursor: (row) => {
       const point = points.at(row ?? -1);
@@ -178,7 +181,7 @@ function updateTable() {
   if (whole && comparison(whole, summary.naive_bytes) !== comparison(summary.stored_bytes, summary.naive_bytes)) {
     notes.push('The headline also counts keys and bookkeeping.');
   }
-  notes.push('Sizes are means, and times are medians of the codecs alone.', ...describeCommits());
+  notes.push('Sizes are means, and dots in their chart are peaks. Times are medians of the codecs alone.', ...describeCommits());
   setText(element('formats-notes'), notes.join(' '));
 }
 

@@ -3,8 +3,9 @@
 
 import { cluster, clusterTime, isDriver, isOutage } from './cluster.js';
 import { element, setText } from './dom.js';
-import { bytes, clock, comparison, count, date, duration, plural, seconds, sentence } from './format.js';
+import { bytes, clock, comparison, count, dateAndClock, duration, plural, seconds, sentence } from './format.js';
 import { loaded } from './history.js';
+import { unservedPeriods } from './recent-outages.js';
 import { onChange } from './redraw.js';
 import { timeLeftNow } from './time-left.js';
 
@@ -18,12 +19,14 @@ const MAX_PLANNED = 2_000;
 
 export function startHeadline() {
   onChange(['history'], updateSaving);
-  onChange(['status', 'connection'], updateHealth);
+  onChange(['status', 'connection', 'outages'], updateHealth);
   onChange(['status', 'clock'], updateClock, 100);
-  // Counts down to the next attempt to connect.
-  setInterval(() => cluster.connection.state === 'lost' && updateHealth(), 1_000);
+  // These texts count seconds. The timer also updates the title of a hidden tab, which draws no frames.
+  setInterval(() => (isOutdated() || document.hidden) && updateHealth(), 1_000);
   setInterval(updateOutageTime, 100);
 }
+
+const isOutdated = () => cluster.connection.state === 'lost' || cluster.staleSince !== null;
 
 /** Compares everything that was stored in the selected range with the naive format. */
 function updateSaving() {
@@ -47,15 +50,22 @@ function updateSaving() {
 
 /** Shows how long the present outage has lasted. Not in the headline itself, which screen readers repeat. */
 function updateOutageTime() {
-  const { status, connection } = cluster;
-  const from = isOutage() && !isPlannedMove() && !status?.unknown && connection.state === 'live' ? status?.outage?.from : undefined;
-  setText(element('outage-time'), from === undefined ? '' : `for ${seconds(Math.max(0, clusterTime() - from))}`);
+  const period = isPlannedMove() || cluster.status?.unknown || isOutdated() ? null : presentPeriod();
+  setText(element('outage-time'), period ? `for ${seconds(Math.max(0, clusterTime() - period.from))}` : '');
+}
+
+/** Since when partitions have been unserved without a break, and in how many outages. `null` if there is no outage. */
+function presentPeriod() {
+  const outage = cluster.status?.outage;
+  if (!outage || !isOutage()) return null;
+  const periods = unservedPeriods(outage.from);
+  return { from: Math.min(outage.from, periods[0]?.from ?? Infinity), outages: periods.flatMap((period) => period.outages).length };
 }
 
 function updateHealth() {
   const { level, title, details } = summarize();
   document.documentElement.dataset.level = level;
-  document.documentElement.dataset.connection = cluster.connection.state;
+  document.documentElement.dataset.outdated = String(isOutdated());
   setText(element('health'), title);
   setText(element('health-details'), details);
   const pageTitle = `${level === 'good' ? '' : `${title} · `}leasehold`;
@@ -72,7 +82,14 @@ function summarize() {
     return { level: 'bad', title, details: `${sentence(connection.reason)}; ${next}. The data below is outdated.` };
   }
   if (!status) return { level: 'busy', title: 'Connecting', details: '' };
-  const { groups, served, unknown, outage } = status;
+  if (cluster.staleSince !== null) {
+    const silence = duration(Math.floor((Date.now() - cluster.staleSince) / 1e3) * 1e3);
+    const details = `The server has not answered for ${silence}. The data below is outdated.`;
+    return { level: 'bad', title: `Stale since ${clock(cluster.staleSince)}`, details };
+  }
+  const { groups, served, unknown } = status;
+  const overlapping = presentPeriod()?.outages ?? 0;
+  const overlap = overlapping > 1 && `${overlapping} overlapping outages`;
   const nodes = describeFailedNodes(status.nodes);
   const error = sentence(status.error ?? '');
   if (isDriver() && status.nodes.length === 0) {
@@ -80,7 +97,7 @@ function summarize() {
   }
   if (unknown > 0) {
     const missing = groups - served - unknown;
-    const details = [error, nodes, `${count(served)} served`, missing > 0 && `${count(missing)} not served`];
+    const details = [error, overlap, nodes, `${count(served)} served`, missing > 0 && `${count(missing)} not served`];
     const level = error || missing > 0 ? 'bad' : 'warn';
     return { level, title: `${plural(unknown, 'partition')} unknown`, details: details.filter(Boolean).join('; ') };
   }
@@ -91,7 +108,7 @@ function summarize() {
   const lost = status.without_candidate;
   if (isOutage() || lost > 0) {
     const title = `${plural(groups - served, 'partition')} not served`;
-    const reasons = [error, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes, status.lease_wait];
+    const reasons = [error, overlap, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes, status.lease_wait];
     return { level: 'bad', title, details: reasons.filter(Boolean).join('; ') || 'New leases are being granted' };
   }
   if (error) return { level: 'bad', title: error, details: `${plural(served, 'partition')} still served` };
@@ -115,19 +132,31 @@ function summarize() {
   }
   if (groups === 0) return { level: 'good', title: 'No partitions', details: plural(status.nodes.length, 'node') };
   const all = `All ${plural(groups, 'partition')} served`;
-  const isRecent = outage && (!isDriver() || outage.longest_ms >= MAX_PLANNED) && status.time < (outage.to ?? 0) + RECENT;
-  const last = isRecent ? `. ${describeOutage(outage)} until ${clock(outage.to ?? 0)}` : '';
+  const last = describeRecentOutages(status);
   if (nodes) return { level: 'warn', title: nodes, details: all + last };
   const details = `${plural(status.nodes.length, 'node')}, ${plural(status.tables, 'table')}${last}`;
   return { level: 'good', title: all, details };
 }
 
-/** @param {import('./cluster.js').Outage} outage that has ended */
-const describeOutage = ({ groups, longest_ms: longest, is_upper_bound: isBound }) =>
-  `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${isBound ? 'at most ' : ''}${seconds(longest)}`;
+/** A sentence to append about the outages that have ended recently, if any. @param {import('./cluster.js').Status} status */
+function describeRecentOutages({ outage, time, groups }) {
+  const periods = unservedPeriods(time - RECENT);
+  const outages = periods.flatMap((period) => period.outages);
+  if (outages.length > 1) {
+    // Several outages can affect the same partition, so their sum is an upper bound.
+    const partitions = Math.min(groups, outages.reduce((sum, { partitions }) => sum + partitions, 0));
+    const length = periods.reduce((sum, { from, to }) => sum + to - from, 0);
+    const about = outages.every((it) => it.is_measured) ? '' : 'about ';
+    const effect = `affected up to ${plural(partitions, 'partition')} for ${about}${seconds(length)}${periods.length > 1 ? ' in all,' : ''}`;
+    return `. ${plural(outages.length, 'outage')} ${effect} until ${clock(periods[periods.length - 1].to)}`;
+  }
+  if (!outage?.to || time >= outage.to + RECENT || (isDriver() && outage.longest_ms < MAX_PLANNED)) return '';
+  const length = `${outage.is_upper_bound ? 'at most ' : ''}${seconds(outage.longest_ms)}`;
+  return `. ${plural(outage.groups, 'partition')} ${outage.groups === 1 ? 'was' : 'were'} not served for ${length} until ${clock(outage.to)}`;
+}
 
 /** Whether a real driver's partitions seem to be unserved only because they change their holder. A simulation knows that, and reports no outage. */
-function isPlannedMove() {
+export function isPlannedMove() {
   const { status } = cluster;
   if (!isDriver() || !status?.outage || !isOutage() || status.error) return false;
   return status.outage.longest_ms < MAX_PLANNED && status.nodes.every((node) => node.state === 'up');
@@ -149,6 +178,6 @@ function updateClock() {
   const { status, speed } = cluster;
   if (!status) return;
   const shownSpeed = status.speed === 'max' ? `full speed${speed ? ` (${count(speed)}×)` : ''}` : `speed ${status.speed}`;
-  const time = `${date(clusterTime())}, ${clock(clusterTime())}`;
+  const time = dateAndClock(clusterTime());
   setText(element('clock'), `Revision ${count(status.revision)} · ${time}${isDriver() ? '' : ` · simulated at ${shownSpeed}`}`);
 }

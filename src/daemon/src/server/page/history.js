@@ -5,21 +5,28 @@ import { getJson, rethrowOwnError } from './api.js';
 import { cluster } from './cluster.js';
 import { element, setText } from './dom.js';
 import { sentence } from './format.js';
-import { isZoomed, selection, setStoredRange } from './range.js';
+import { isZoomed, selection, setCountedRange } from './range.js';
 import { notify, onChange } from './redraw.js';
 
 /**
+ * @typedef {import('./peaks.js').LargestBatch} LargestBatch
+ * @typedef {import('./range.js').Range} Range
  * @typedef {{ bytes: number | null, is_estimate?: boolean, encode_us?: number | null, decode_us?: number | null }} Figures
  * @typedef {{ from_ms: number, to_ms: number, batches: number, leases: number, stored_bytes: number,
- *   naive_bytes: number, formats: Record<string, Figures> }} Bucket
+ *   record_bytes: number, largest_bytes: number, largest: LargestBatch | null, naive_bytes: number,
+ *   formats: Record<string, Figures> }} Bucket
  * @typedef {{ rows: number, first_time: number | null, last_time: number | null, stored_bytes: number,
- *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
- * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary, damaged?: { from_ms: number, to_ms: number } }} Sizes
+ *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number>,
+ *   largest: LargestBatch | null }} Summary
+ * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary, damaged?: { from_ms: number, to_ms: number },
+ *   merged?: { first_time: number, last_time: number } }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],
  *   unserved: number, cause: string, at_least: boolean, is_measured: boolean }} Outage
  */
 
 const MAX_BUCKETS = 200;
+/** The server merges old size records into sums of this time, milliseconds. */
+const MERGED_BUCKET = 600_000;
 /** Bounds of the pause between two requests for the same selection, milliseconds. */
 const MIN_PAUSE = 2_000;
 const MAX_PAUSE = 60_000;
@@ -45,6 +52,9 @@ let streamed = [];
 export function startHistory() {
   onChange(['range', 'status'], loadIfDue);
 }
+
+/** Whether `loaded` belongs to the selected range, and no longer to the one before. */
+export const isSelectionLoaded = () => last.number === selection().number;
 
 /** Requests the history again after the shortest pause. */
 export const expireHistory = () => (isOutdated = true);
@@ -82,11 +92,35 @@ function loadIfDue() {
   if (isNew || performance.now() >= last.end + pause) load();
 }
 
-async function load() {
-  const { number, from, to } = selection();
+/** @param {Range} range */
+function queryOf({ from, to }) {
   // The server takes a number only for the years 2000 to 2099.
   const [since, until] = [from, to].map((time) => new Date(time).toISOString());
-  const query = `since=${since}${isZoomed() ? `&until=${until}` : ''}`;
+  return `since=${since}${isZoomed() ? `&until=${until}` : ''}`;
+}
+
+/** Widens a range to the merged size records that it cuts, because those are counted whole. @param {Range} range @param {Sizes | null} sizes */
+function widenToMerged({ from, to }, sizes) {
+  const { first_time: first = Infinity, last_time: last = -Infinity } = sizes?.merged ?? {};
+  return {
+    from: first < from ? first - (first % MERGED_BUCKET) : from,
+    to: last >= to ? last - (last % MERGED_BUCKET) + MERGED_BUCKET : to,
+  };
+}
+
+/** Reports what a response covers. A period covers only the time that has data. @param {Range} selected */
+function reportCountedRange(selected) {
+  const { sizes, outages } = loaded;
+  const { from, to } = widenToMerged(selected, sizes);
+  const isWidened = from < selected.from || to > selected.to;
+  if (isZoomed()) return setCountedRange({ from, to }, isWidened);
+  const first = Math.min(sizes?.summary.first_time ?? to, outages[0]?.from_ms ?? to);
+  const last = Math.max(to, (sizes?.summary.last_time ?? 0) + 1);
+  setCountedRange({ from: Math.max(from, first), to: Math.ceil(last / 1e3) * 1e3 }, isWidened);
+}
+
+async function load() {
+  const { number, ...range } = selection();
   const start = performance.now();
   [isLoading, isOutdated, streamed] = [true, false, []];
   /** @type {Sizes | null} */
@@ -95,8 +129,8 @@ async function load() {
   let outages = [];
   let problem = '';
   try {
-    sizes = await getJson(`v1/sizes?${query}&max_buckets=${MAX_BUCKETS}`);
-    if (number === selection().number) ({ outages } = await getJson(`v1/outages?${query}`));
+    sizes = await getJson(`v1/sizes?${queryOf(range)}&max_buckets=${MAX_BUCKETS}`);
+    if (number === selection().number) ({ outages } = await getJson(`v1/outages?${queryOf(widenToMerged(range, sizes))}`));
   } catch (error) {
     rethrowOwnError(error);
     sizes = null;
@@ -110,8 +144,7 @@ async function load() {
     if (sizes || number !== last.number) {
       Object.assign(loaded, { sizes, outages });
       streamed.forEach(merge);
-      const first = sizes ? Math.min(sizes.summary.first_time ?? to, outages[0]?.from_ms ?? to) : to;
-      setStoredRange({ from: Math.max(from, first), to: Math.max(to, sizes?.summary.last_time ?? 0) });
+      reportCountedRange(range);
     }
     setText(element('history-error'), problem && `The history can't be loaded. ${sentence(problem)}.`);
     last = { number, end: performance.now(), duration: problem ? 0 : performance.now() - start };

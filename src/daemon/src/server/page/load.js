@@ -3,11 +3,12 @@
 
 import { poll } from './api.js';
 import { chart, drawLabels, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
-import { holderColour } from './colours.js';
+import { firstRow } from './chart-start.js';
+import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { count, duration, shortName } from './format.js';
+import { NodeSeries } from './node-series.js';
 import { notify, onChange } from './redraw.js';
-import { TimeSeries } from './time-series.js';
 
 /** Up to this number, each node has a line. Otherwise only the highest and the lowest load have one. */
 const MAX_NODE_LINES = 8;
@@ -29,7 +30,7 @@ const MAX_CURRENT_AGE = 15_000;
 /** @type {HotTables | null} */
 let hot = null;
 /** Time, the average (1), then the load of each line as a multiple of the average. Two rows per window. */
-const loads = new TimeSeries(2, 1_500);
+const loads = new NodeSeries(1_500);
 /** End of the newest window in `loads`. */
 let newestEnd = 0;
 
@@ -40,37 +41,38 @@ export function startLoad() {
     data: () => loads.columns,
     series: () => [
       { stroke: ink('--soft'), width: 1, dash: [4, 4], points: { show: false } },
-      ...lines().map((_, i) => ({ stroke: ink(holderColour(i)), width: 2, points: { show: false } })),
+      ...loads.names.map((_, i) => ({ stroke: () => colour(loads.colourOf(i)), width: 2, points: { show: false } })),
     ],
     y: {
       range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ high) => [0, Math.max(1.5, 1.1 * high)],
     },
     axis: { space: rem(2), values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((it) => `${it}×`) },
     times: true,
-    draw: (u) => drawLabels(u, valuesAt(edgeRow(loads.columns[0])).map((it, i) => ({ value: it.value, text: text(it), ink: holderColour(i) }))),
+    start: () => firstRow(loads),
+    draw: (u) => drawLabels(u, valuesAt(edgeRow(loads.columns[0])).map((it) => ({ ...it, text: text(it) }))),
     onCursor: (row) => showValues('loads-now', loads.columns[0], row, valuesAt(row).map(text).join(', ')),
   });
   onChange(['load'], updateTables);
   poll(`v1/hot?top=${TABLES}&parts=${PARTS}`, update, () => (hot?.window ? 2_000 : 5_000));
 }
 
-/** Title and latest value of each line. */
+/** Name and latest value of each line. */
 function lines() {
   const nodes = hot?.nodes ?? [];
-  if (nodes.length <= MAX_NODE_LINES) return nodes.map((node) => ({ title: shortName(node.name), value: node.times_average }));
+  if (nodes.length <= MAX_NODE_LINES) return nodes.map((node) => ({ name: node.name, value: node.times_average }));
   const values = nodes.flatMap(({ times_average: value }) => (value === null ? [] : [value]));
   const hasValues = values.length > 0;
   return [
-    { title: 'highest', value: hasValues ? Math.max(...values) : null },
-    { title: 'lowest', value: hasValues ? Math.min(...values) : null },
+    { name: 'highest', value: hasValues ? Math.max(...values) : null },
+    { name: 'lowest', value: hasValues ? Math.min(...values) : null },
   ];
 }
 
-/** Title and value of each line at a row, or at the last one. @param {number | null} row */
+/** Title, value and colour of each line at a row, or at the last one. @param {number | null} row */
 const valuesAt = (row) =>
-  lines().flatMap(({ title }, i) => {
-    const value = valueAt(loads.columns[i + 2] ?? [], row);
-    return value === null ? [] : [{ title, value }];
+  loads.nodeColumns.flatMap((column, i) => {
+    const value = valueAt(column, row);
+    return value === null ? [] : [{ title: shortName(loads.names[i]), value, ink: loads.colourOf(i) }];
   });
 
 /** @param {HotTables} response */
@@ -79,8 +81,8 @@ function update(response) {
   if (hot.window && hot.window.end > newestEnd) {
     const { begin, end } = hot.window;
     const values = lines().map(({ value }) => value);
-    loads.widen(values.length + 2);
-    for (const time of [begin, end]) loads.push([time / 1e3, 1, ...values]);
+    const rowOf = loads.arrange(lines().map(({ name }) => name));
+    for (const time of [begin, end]) loads.push(rowOf([time / 1e3, 1], values));
     newestEnd = end;
   }
   notify('load');

@@ -5,32 +5,38 @@
 import { getJson, rethrowOwnError } from './api.js';
 import { startBucketCharts } from './bucket-charts.js';
 import { startCharts } from './chart.js';
-import { cluster, isDriver, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
+import { cluster, isDriver, isOutage, updateStatus, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
 import { startFormats } from './formats.js';
 import { startHeadline } from './headline.js';
 import { addOutage, expireHistory, startHistory } from './history.js';
 import { startHolderChart } from './holder-chart.js';
+import { addHolders, loadHolders } from './holders.js';
 import { startLoad } from './load.js';
 import { startMap } from './map.js';
 import { startMarginChart } from './margin-chart.js';
 import { startNodes } from './nodes.js';
 import { startOutages } from './outages.js';
 import { applyEvent, partitions, reload, removeHolder } from './partitions.js';
+import { startPeakDialog } from './peak-dialog.js';
+import { startPeaks } from './peak-marks.js';
 import { startRange } from './range.js';
+import { startRecentOutages } from './recent-outages.js';
 import { notify } from './redraw.js';
 import { startSelection } from './selection.js';
 import { startSettings } from './settings.js';
+import { confirmStatus, expectStatus } from './staleness.js';
+import { startStoreForm } from './store-form.js';
 import { followEvents } from './stream.js';
 import { startTerms } from './terms.js';
 import { startTheme } from './theme.js';
-import { addHolders, batches, batchRow, holders, holdersRow, renewalRow, renewals } from './time-series.js';
+import { batches, batchRow, MAX_RENEWALS, renewalRow, renewals } from './time-series.js';
 import { startTimeline } from './timeline.js';
 
 /** Time between two requests of the status, milliseconds. */
 const STATUS_INTERVAL = 1_000;
-/** The same while partitions are not served. */
+/** Time between two requests of the status while partitions are not served. */
 const OUTAGE_STATUS_INTERVAL = 250;
 /**
  * If the number of served partitions changes by more than this between two requests, the page loads all tables. That is
@@ -45,15 +51,17 @@ let statusRequests = 0;
 async function refreshStatus() {
   clearTimeout(statusTimer);
   const number = ++statusRequests;
+  expectStatus();
   try {
     const status = await getJson('v1/status');
+    confirmStatus();
     const changes = Math.abs(status.served - (cluster.status?.served ?? 0));
     const names = (/** @type {typeof cluster.status} */ known) => known?.nodes.map(({ name }) => name).join();
     const hasNewNodes = cluster.status !== null && names(status) !== names(cluster.status);
     updateStatus(status);
-    // The map and the charts know a node by its place in the list.
-    if (hasNewNodes) loadRecent();
-    addHolders(status.time, [status.groups, ...status.nodes.map(servedBy)]);
+    // The map knows a node by its place in the list.
+    if (hasNewNodes) reload();
+    addHolders(status);
     notify('clock');
     if (status.groups !== partitions.holders.length || changes > MAX_STREAMED_CHANGES) reload();
   } catch (error) {
@@ -86,13 +94,13 @@ async function loadRecent() {
   try {
     const [{ rows }, last, timeline, scenario] = await Promise.all([
       getJson('v1/batches?last=3000'),
-      getJson('v1/renewals?last=1440'),
+      getJson(`v1/renewals?last=${MAX_RENEWALS}`),
       getJson('v1/timeline'),
       getJson('v1/scenario'),
     ]);
     batches.load(rows.map(batchRow));
     renewals.load(last.renewals.map(renewalRow));
-    holders.load(timeline.holders.map(holdersRow));
+    loadHolders(timeline);
     addEarlierEvents(timeline.events);
     addEarlierEvents(rows.map((/** @type {object} */ row) => ({ ...row, event: 'stored' })));
     cluster.timings = scenario.timings;
@@ -129,6 +137,9 @@ function onEvent(event) {
       reload();
       loadRecentSoon();
       break;
+    case 'settings-changed':
+      loadRecentSoon();
+      break;
     case 'node-down':
       // A node process that is down for a driver may still serve.
       if (isDriver()) reload();
@@ -146,8 +157,11 @@ startHeadline();
 startRange();
 startHistory();
 startOutages();
+startRecentOutages();
 startCharts();
 startFormats();
+startPeaks();
+startPeakDialog();
 startMarginChart();
 startBucketCharts();
 startHolderChart();
@@ -156,6 +170,7 @@ startMap();
 startSelection();
 startNodes();
 startSettings();
+startStoreForm();
 startLoad();
 startExchange();
 refreshStatus();
@@ -164,10 +179,12 @@ followEvents({
   onOpen() {
     cluster.connection = { state: 'live', since: Date.now(), retryAt: 0, reason: '' };
     notify('connection');
+    // A request that was sent over the broken connection may never get an answer.
+    if (cluster.staleSince !== null) refreshStatus();
     loadRecent();
   },
   onClose(retryAt, reason) {
-    const since = cluster.connection.state === 'lost' ? cluster.connection.since : Date.now();
+    const since = cluster.connection.state === 'lost' ? cluster.connection.since : (cluster.staleSince ?? Date.now());
     cluster.connection = { state: 'lost', since, retryAt, reason };
     notify('connection');
   },

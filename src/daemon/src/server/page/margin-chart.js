@@ -2,11 +2,12 @@
 // The chart of the margin of renewals.
 
 import { chart, drawLabels, drawLevel, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
+import { firstRow, processStart } from './chart-start.js';
 import { element } from './dom.js';
 import { clock, duration } from './format.js';
 import { isZoomed, shown } from './range.js';
 import { lowestMargin } from './time-left.js';
-import { renewals } from './time-series.js';
+import { MAX_RENEWALS, renewals } from './time-series.js';
 
 export function startMarginChart() {
   const [times, margins, delays] = renewals.columns;
@@ -28,6 +29,7 @@ export function startMarginChart() {
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((split) => `${split}s`),
     },
     times: true,
+    start: chartStart,
     draw: (u) => {
       const [margin, delay] = [valueAt(margins, edgeRow(times)), valueAt(delays, edgeRow(times))];
       if (margin === null || delay === null) return;
@@ -48,9 +50,16 @@ export function startMarginChart() {
   });
 }
 
+function chartStart() {
+  const [first, started] = [firstRow(renewals), processStart()];
+  // A page that was open during a restart can still have renewals of the earlier process.
+  const hasEarlierRows = renewals.length > 0 && first.time < started.time;
+  return hasEarlierRows || renewals.length >= MAX_RENEWALS ? first : started;
+}
+
 /** @param {{ margin: number, time: number }} least */
 function describeSafety({ margin, time }) {
-  if (margin === Infinity) return 'No renewals';
+  if (margin === Infinity) return 'No renewals are known';
   if (margin > 0) return `Safe: at least ${duration(margin)}`;
   return `Not safe at ${clock(time)}: ${duration(-margin)} too late`;
 }

@@ -3,8 +3,8 @@
 
 import { getJson, rethrowOwnError } from './api.js';
 import { clusterTime, isOutage } from './cluster.js';
-import { create, element, setText, updateList } from './dom.js';
-import { clock, count, date, dayAndClock, offset, plural, seconds, sentence } from './format.js';
+import { create, element, makeDismissible, setText, updateList } from './dom.js';
+import { clock, count, dateAndClock, dayAndClock, offset, plural, seconds, sentence } from './format.js';
 import { loaded, MAX_OUTAGES } from './history.js';
 import { shown, zoom } from './range.js';
 
@@ -69,9 +69,11 @@ export const partitionsOf = (outage) => (outage.to_ms === null ? outage.unserved
 /** @param {Outage} outage */
 const describeEffect = (outage) => `${plural(partitionsOf(outage), 'partition')} not served for ${describeLength(outage)}`;
 
-/** @param {Outage} outage */
-export const describeOutage = (outage) =>
-  `${dayAndClock(outage.from_ms)}: ${describeCause(outage)}, ${describeEffect(outage)}`;
+/** The tooltip and the action of an outage's mark in a chart. @param {Outage} outage */
+export const outageMark = (outage) => ({
+  describe: () => `${dayAndClock(outage.from_ms)}: ${describeCause(outage)}, ${describeEffect(outage)}`,
+  open: () => openOutage(outage.number),
+});
 
 export function startOutages() {
   const list = element('outages');
@@ -86,11 +88,7 @@ export function startOutages() {
     event.preventDefault();
     (event.key === 'ArrowDown' ? item?.nextElementSibling : item?.previousElementSibling)?.querySelector('button')?.focus();
   };
-  element('outage-close').onclick = () => dialog.close();
-  // The content covers the dialog, so only the backdrop has the dialog as its target.
-  dialog.onpointerdown = ({ target }) => {
-    if (target === dialog) dialog.close();
-  };
+  makeDismissible(dialog, element('outage-close'));
 }
 
 export function updateOutageList() {
@@ -150,7 +148,7 @@ export async function openOutage(number) {
 function showDetails(outage) {
   const { from_ms: begin, tables, timeline } = outage;
   setText(element('outage-title'), `Outage ${outage.number}: ${describeCause(outage)}`);
-  setText(element('outage-summary'), `${describeEffect(outage)}, from ${date(begin)}, ${clock(begin)}`);
+  setText(element('outage-summary'), `${describeEffect(outage)}, from ${dateAndClock(begin)}`);
   setText(element('outage-explanation'), outage.explanation);
   // Each bar shows the time since the step before.
   const first = timeline[0]?.time_ms ?? begin;

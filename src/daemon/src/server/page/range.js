@@ -2,6 +2,7 @@
 // The range of time that the headline, the table of formats, the charts and the list of outages show: a period that
 // ends now, or a zoomed range.
 
+import { readAddress, writeAddress } from './address.js';
 import { cluster, clusterTime } from './cluster.js';
 import { element, setText } from './dom.js';
 import { timeRange } from './format.js';
@@ -23,8 +24,10 @@ const MIN_REAL_LENGTH = 20_000;
 let period = 0;
 /** @type {Range | null} */
 let zoomed = null;
-/** The part of the selected period for which the server has data. @type {Range | null} */
-let stored = null;
+/** The range that the loaded totals cover. @type {Range | null} */
+let counted = null;
+/** Whether `counted` exceeds the selection, because old size records are merged. */
+let isWidened = false;
 /** Number of selections so far. */
 let selections = 0;
 
@@ -34,6 +37,12 @@ export const shown = { from: 0, to: 0, isRecent: true };
 export const isZoomed = () => zoomed !== null;
 
 export function startRange() {
+  const selectFromAddress = () => {
+    const address = readAddress();
+    select(address.period, address.zoomed);
+  };
+  selectFromAddress();
+  addEventListener('hashchange', selectFromAddress);
   for (const option of element('period').querySelectorAll('input')) {
     // A click on the checked option ends the zoom too.
     option.onclick = () => select(Number(option.value) * 1e3, null);
@@ -52,17 +61,21 @@ export function startRange() {
   }
 }
 
+/** Rounds a time down, so that the label of a range names exactly what is requested. @param {number} time milliseconds */
+const wholeSeconds = (time) => Math.floor(time / 1e3) * 1e3;
+
 /** Shows a fixed range. Widens it if it is too short, and moves it out of the future. @param {number} from @param {number} to */
 export function zoom(from, to) {
   const now = clusterTime();
   const length = Math.max(to - from, isRecent(from) ? MIN_LENGTH : MIN_BUCKETS_LENGTH);
-  const end = Math.ceil(Math.min(now, (from + to + length) / 2));
-  select(period, { from: Math.max(0, Math.floor(end - length)), to: end });
+  const end = wholeSeconds(Math.min(now, (from + to + length) / 2));
+  select(period, { from: Math.max(0, end - wholeSeconds(length)), to: end });
 }
 
 /** @param {number} newPeriod @param {Range | null} range */
 function select(newPeriod, range) {
-  [period, zoomed, stored] = [newPeriod, range, null];
+  [period, zoomed, counted, isWidened] = [newPeriod, range, null, false];
+  writeAddress({ period, zoomed });
   selections++;
   notify('range');
 }
@@ -82,27 +95,31 @@ const isRecent = (time) => time >= clusterTime() - 1.1 * RECENT;
 /** The selected range at this moment. `number` changes with each selection. */
 export function selection() {
   const now = Math.ceil(clusterTime());
-  return { number: selections, ...(zoomed ?? { from: Math.max(0, now - periodLength()), to: now }) };
+  return { number: selections, ...(zoomed ?? { from: Math.max(0, wholeSeconds(now - periodLength())), to: now }) };
 }
 
-/** Sets the part of the selection that was loaded. @param {Range} range */
-export const setStoredRange = (range) => (stored = range);
+/** Sets the range that the loaded totals cover. @param {Range} range @param {boolean} exceedsSelection */
+export function setCountedRange(range, exceedsSelection) {
+  counted = range;
+  isWidened = exceedsSelection;
+}
 
 /** The range of charts that have no buckets: the shown one, or else the last hour. @returns {Range} */
 export const recentRange = () => (shown.isRecent ? shown : { from: clusterTime() - RECENT, to: clusterTime() });
 
 /** @returns {Range} */
 function currentRange() {
+  if (counted && isWidened) return counted;
   if (zoomed) return zoomed;
   const now = clusterTime();
   // The data of a young cluster fills the width.
   const since = (/** @type {number} */ first) => now - Math.max(MIN_LENGTH, 1.05 * (now - first));
   // Buckets move only with a response. In a fast cluster they would leave the chart before the next one.
   const isFast = (cluster.speed ?? 1) * MIN_REAL_LENGTH > periodLength();
-  if (stored && isFast && stored.from < stored.to) return stored;
+  if (counted && isFast && counted.from < counted.to) return counted;
   if (periodLength() > RECENT) {
-    if (!stored) return shown;
-    return isRecent(stored.from) ? { from: since(stored.from), to: now } : stored;
+    if (!counted) return shown;
+    return isRecent(counted.from) ? { from: since(counted.from), to: now } : counted;
   }
   const first = period ? 0 : (batches.columns[0][0] ?? 0) * 1e3;
   return { from: Math.max(now - periodLength(), since(first)), to: now };
@@ -119,5 +136,7 @@ export function updateRange() {
   for (const [id, isDisabled] of Object.entries({ earlier: isAll, 'zoom-out': isAll, later: !zoomed })) {
     element(id).toggleAttribute('disabled', isDisabled);
   }
-  setText(element('range'), zoomed || (stored && periodLength() > RECENT) ? timeRange(from, to) : 'Drag in a chart to zoom');
+  const labelled = zoomed || isWidened || periodLength() > RECENT ? (counted ?? zoomed) : null;
+  setText(element('range'), labelled ? timeRange(labelled.from, labelled.to) : 'Drag in a chart to zoom');
+  element('widened').hidden = !isWidened;
 }

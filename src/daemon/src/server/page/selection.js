@@ -137,6 +137,6 @@ function releaseLease() {
 
 function updateCandidates() {
   const list = /** @type {HTMLSelectElement} */ (element('candidate'));
-  if (list.options.length === partitions.nodes.length + 1) return;
+  if ([...list.options].map(({ value }) => value).join() === ['', ...partitions.nodes].join()) return;
   list.replaceChildren(new Option('any node', ''), ...partitions.nodes.map((name) => new Option(name)));
 }

@@ -8,16 +8,9 @@ import { element, setText } from './dom.js';
 import { count, plural } from './format.js';
 import { onChange } from './redraw.js';
 
-const field = (/** @type {string} */ id) => /** @type {HTMLInputElement | HTMLSelectElement} */ (element(id));
+const field = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (element(id));
 
 export function startSettings() {
-  for (const id of /** @type {const} */ (['format', 'layout'])) {
-    field(id).onchange = async () => {
-      const { value } = field(id);
-      const isDone = await sendCommand(`Store all further batches in the ${id} ${value}`, 'PATCH', 'v1/store', { [id]: value });
-      if (cluster.status) field(id).value = isDone ? value : cluster.status[id];
-    };
-  }
   element('other-token').onclick = enterToken;
   element('snapshot').onclick = () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot');
   element('create').onsubmit = (event) => {
@@ -37,10 +30,6 @@ function update() {
   document.documentElement.dataset.faults = String(status.faults_allowed);
   element('snapshot').hidden = layout !== 'delta';
   document.documentElement.dataset.command = status.command;
-  for (const [id, value] of Object.entries({ format, layout })) {
-    // Does not change a list that is in use.
-    if (document.activeElement !== element(id)) field(id).value = value;
-  }
   const snapshots = layout === 'delta' ? `, a snapshot after ${count(status.snapshot_every - 1)} deltas` : '';
   setText(element('store-now'), `Format ${format}, layout ${layout}${snapshots}`);
 }

@@ -12,6 +12,7 @@ const EXPLANATIONS = {
   snapshot: 'A batch that is stored whole, not as its changes.',
   stored: 'The size of all stored keys and values, divided by the number of batches.',
   bookkeeping: 'Everything that is stored with the batches: keys, size records and heartbeats.',
+  merged: 'Old size records are merged into sums of 10 minutes. Such a sum can only be counted whole.',
   unknown: 'The lease is valid, but its holder does not report to this driver. The holder may still serve.',
   margin:
     'Time left on the leases when their renewal was stored, minus the maximum clock skew. Below zero, a node with a ' +

@@ -27,15 +27,9 @@ export class TimeSeries {
     }
   }
 
-  /** Adds columns of zeros up to a number of columns. @param {number} columns */
-  widen(columns) {
-    while (this.columns.length < columns) this.columns.push(new Array(this.length).fill(0));
-  }
-
   /** Replaces all rows except those after the last new one. @param {(number | null)[][]} rows */
   load(rows) {
     this.hasGaps = false;
-    this.widen(rows[0]?.length ?? 0);
     const last = rows.at(-1)?.[0] ?? 0;
     const later = this.columns[0].findIndex((time) => (time ?? 0) > last);
     const kept = this.columns.map((column) => (later < 0 ? [] : column.slice(later)));
@@ -47,10 +41,10 @@ export class TimeSeries {
 
 /** The times of the batches. */
 export const batches = new TimeSeries(1, 4_000);
+/** The number of renewals that the server keeps. */
+export const MAX_RENEWALS = 1_440;
 /** Renewals: time, remaining time of the leases, delay. In seconds. */
 export const renewals = new TimeSeries(3, 1_500);
-/** Leases by holder: time, number of partitions, then one column per node. */
-export const holders = new TimeSeries(2, 4_000);
 
 /** @typedef {{ time: number, margin_ms: number, late_ms: number }} Renewal */
 
@@ -59,16 +53,3 @@ export const batchRow = ({ time }) => [time / 1e3];
 
 /** @param {Renewal} renewal */
 export const renewalRow = ({ time, margin_ms, late_ms }) => [time / 1e3, margin_ms / 1e3, late_ms / 1e3];
-
-/** @param {{ time: number, groups: number, leases: number[] }} counts */
-export const holdersRow = ({ time, groups, leases }) => [time / 1e3, groups, ...leases];
-
-/** Adds a row to `holders`. @param {number} time @param {(number | null)[]} values number of partitions, then leases by node */
-export function addHolders(time, values) {
-  holders.widen(values.length + 1);
-  const last = holders.length - 1;
-  const equals = (/** @type {number} */ row) => values.every((value, i) => value === holders.columns[i + 1][row]);
-  // Three equal rows are two: the last one gets the new time.
-  if (last > 0 && equals(last) && equals(last - 1)) holders.columns[0][last] = time / 1e3;
-  else holders.push([time / 1e3, ...values]);
-}

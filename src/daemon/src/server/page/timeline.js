@@ -2,12 +2,13 @@
 // Events on a time axis, and as a list.
 
 import { chart, font, rem, uPlot } from './chart.js';
+import { processStart } from './chart-start.js';
 import { isDriver } from './cluster.js';
 import { colour } from './colours.js';
 import { create, element, setText, updateList } from './dom.js';
 import { events } from './events.js';
 import { clock, count, seconds } from './format.js';
-import { endOf, lengthOf, outagesIn, partitionsOf } from './outages.js';
+import { endOf, lengthOf, outageMark, outagesIn, partitionsOf } from './outages.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
@@ -16,7 +17,7 @@ import { onChange } from './redraw.js';
 /** Titles of the lines, and the kinds of events on them. @type {[string, Entry['kind'][]][]} */
 const LINES = [
   ['faults', ['fault', 'operation', 'unconfirmed']],
-  ['nodes', ['down', 'up', 'driver']],
+  ['nodes', ['down', 'up', 'removed', 'driver']],
   ['outages', ['outage']],
   ['leases', ['changed']],
 ];
@@ -33,6 +34,7 @@ export function startTimeline() {
     axis: { splits: () => [], grid: { show: false } },
     times: true,
     outages: 'own',
+    start: () => processStart((when) => `Events from before ${when}, may be missing.`),
     draw: drawLines,
   });
   onChange(['events'], updateEventList, 400);
@@ -73,7 +75,7 @@ function drawLines(u) {
       const size = drawMark(ctx, it, x, y, Math.min(height * 0.42, rem(0.55) * scale));
       const from = positionOf(it.outage?.from_ms ?? it.time);
       ctx.fillRect(from, y - 1.5 * scale, x - from, 3 * scale);
-      if (it.outage) u.marks.push({ outage: it.outage, left: from, right: x + size, top: y - size, bottom: y + size });
+      if (it.outage) u.marks.push({ ...outageMark(it.outage), left: from, right: x + size, top: y - size, bottom: y + size });
       const text = it.label ?? it.text;
       const gap = size + rem(0.2) * scale;
       const width = ctx.measureText(text).width + gap;

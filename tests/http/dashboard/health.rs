@@ -1,0 +1,102 @@
+//! The banner with the health of the cluster.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::holders::OUTAGE_PIXELS;
+use super::{Cluster, text, text_of, wait_for_text};
+use crate::support::browser::Browser;
+use crate::support::stall::repeat_if_stalled;
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn banner_counts_all_outages_that_overlap() {
+    let browser = Browser::open();
+    // Without other replicas, each outage lasts until the test starts its node again.
+    let cluster = Cluster::start(&["--nodes", "4", "--replicas", "1", "--speed", "2"]);
+    let operate = |action: &str, node: &str| {
+        let operation = json!({"do": action, "node": node});
+        cluster.send("POST", "/v1/operations", &operation.to_string());
+    };
+    browser.visit(&cluster.url);
+    wait_for_text(&browser, "health", "^All 1,000 partitions served$");
+    operate("crash-node", "node1");
+    cluster.let_time_pass(4_000);
+    operate("crash-node", "node2");
+    wait_for_text(&browser, "health-details", "2 overlapping outages");
+    browser.wait(&format!("{OUTAGE_PIXELS} > 0"));
+
+    // When the first outage has ended, the time still counts from its start.
+    operate("start-node", "node1");
+    let outages = || cluster.get("/v1/outages")["outages"].take();
+    let from = outages()[0]["from_ms"].as_u64().unwrap();
+    let status = cluster.until("only the second outage is left", |status| {
+        status["outage"]["from"].as_u64() > Some(from)
+    });
+    let unserved = 1_000 - status["served"].as_u64().unwrap();
+    wait_for_text(
+        &browser,
+        "health",
+        &format!("^{unserved} partitions not served$"),
+    );
+    let seconds = (status["time"].as_u64().unwrap() - from) / 1_000;
+    // The time is updated ten times a second, so wait for its next value.
+    let shown = text("outage-time");
+    browser.wait(&format!("{shown} !== {}", browser.value(&shown)));
+    let shown = text_of(&browser, "outage-time");
+    let shown_seconds = shown.trim_start_matches("for ").trim_end_matches('s');
+    // On a very slow machine, the time has reached minutes.
+    let is_long_enough =
+        shown.contains('m') || shown_seconds.parse::<f64>().unwrap() >= seconds as f64;
+    assert!(is_long_enough, "{shown} instead of {seconds}s");
+
+    operate("start-node", "node2");
+    cluster.until("both outages have ended", |status| status["outages"] == 2);
+    let outages = outages();
+    let partitions: u64 = (0..2)
+        .map(|i| outages[i]["partitions"].as_u64().unwrap())
+        .sum();
+    let length = outages[1]["to_ms"].as_u64().unwrap() - from;
+    let length = browser.value(&format!(
+        "import('./page/format.js').then(({{ seconds }}) => seconds({length}))"
+    ));
+    let expected = format!(
+        "2 outages affected up to {partitions} partitions for {} until",
+        length.as_str().unwrap()
+    );
+    wait_for_text(&browser, "health-details", &expected);
+
+    // The banner is about the present, whatever range the charts show.
+    browser.visit(&format!(
+        "{}/#since=2001-01-01&until=2001-01-02",
+        cluster.url
+    ));
+    browser.reload();
+    wait_for_text(&browser, "saving", "^No batches in this range$");
+    wait_for_text(&browser, "health-details", &expected);
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[cfg_attr(unix, ignore = "needs chromedriver")]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn page_of_a_stopped_process_is_stale_within_10_seconds() {
+    let browser = Browser::open();
+    let cluster = Cluster::start(&["--lease-interval", "2m"]);
+    browser.visit(&cluster.url);
+    let look = "document.documentElement.dataset.level + ' ' + getComputedStyle(document.querySelector('main')).filter";
+    let is_healthy = format!("{look} === 'good none'");
+    repeat_if_stalled(|| {
+        browser.wait(&is_healthy);
+        cluster.signal("STOP");
+        let stopped_at = Instant::now();
+        browser.wait(&format!("{look} === 'bad grayscale(1)'"));
+        let delay = stopped_at.elapsed();
+        let title = text_of(&browser, "health");
+        cluster.signal("CONT");
+        assert!(delay < Duration::from_secs(10), "{delay:?}");
+        assert!(title.starts_with("Stale since "), "{title}");
+    });
+    browser.wait(&is_healthy);
+}

@@ -1,0 +1,125 @@
+//! The peaks in the chart of sizes, and their explanations.
+
+use serde_json::Value;
+
+use super::{Cluster, assert_fits_on_a_phone, is_visible, text, text_of, wait_for_text};
+use crate::support::browser::{Browser, ENTER, ESCAPE, TAB};
+
+/// An expression for the point of the window that has the highest pixel in the colour of the peaks.
+/// That is the top of the ring around the largest batch.
+const HIGHEST_MARK: &str = "(() => {
+    const canvas = document.querySelector('#sizes canvas');
+    const ink = getComputedStyle(document.body).color.match(/\\d+/g).map(Number);
+    const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+    const isInk = (_, i) => i % 4 === 0 && data[i + 3] > 200 && ink.every((part, j) => Math.abs(data[i + j] - part) < 20);
+    const pixel = data.findIndex(isInk) / 4;
+    const { left, top } = canvas.getBoundingClientRect();
+    return pixel >= 0 && [left + (pixel % canvas.width), top + pixel / canvas.width].map(Math.round);
+})()";
+
+/// Waits until the dialog explains this batch as the largest one.
+fn wait_for_largest(browser: &Browser, batch: &Value) {
+    browser.wait(&is_visible("peak"));
+    assert_eq!(
+        text_of(browser, "peak-title"),
+        "Largest batch of this range"
+    );
+    assert_eq!(
+        text_of(browser, "peak-revision"),
+        batch["revision"].to_string()
+    );
+    let explanation = batch["explanation"].as_str().unwrap().to_lowercase();
+    assert_eq!(
+        text_of(browser, "peak-explanation").to_lowercase(),
+        explanation
+    );
+    let exact = format!("({} bytes)", batch["record_bytes"]);
+    assert!(
+        text_of(browser, "peak-bytes")
+            .replace(',', "")
+            .contains(&exact)
+    );
+    let time = format!(
+        "new Date({}).toISOString().slice(11, 19) + ' UTC'",
+        batch["time"]
+    );
+    assert_eq!(
+        browser.value(&format!("{}.endsWith({time})", text("peak-time"))),
+        true
+    );
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn two_clicks_explain_the_largest_batch_of_a_long_run() {
+    let browser = Browser::open();
+    let cluster = Cluster::start_with_merged_sizes();
+    let sizes = cluster.get("/v1/sizes");
+    let largest = &sizes["summary"]["largest"];
+    assert!(largest["time"].as_u64() < sizes["merged"]["last_time"].as_u64());
+    browser.visit(&cluster.url);
+    browser.click("label:has(#period-Infinity)");
+    // The charts are drawn together with this label.
+    wait_for_text(&browser, "range", "UTC$");
+    let point = browser.value(HIGHEST_MARK);
+    browser.click_at(point[0].as_u64().unwrap(), point[1].as_u64().unwrap());
+    wait_for_largest(&browser, largest);
+    browser.press(ESCAPE);
+
+    // The button waits for a range that is still loading.
+    browser.click("label:has(#period-3600)");
+    browser.wait("document.getElementById('history').ariaBusy === 'false'");
+    browser.value("(document.getElementById('period-Infinity').click(), largest.click())");
+    wait_for_largest(&browser, largest);
+    browser.press(ESCAPE);
+
+    // The keyboard reaches the largest batch, and from there the other peaks.
+    browser.value("largest.focus()");
+    browser.press(ENTER);
+    wait_for_largest(&browser, largest);
+    browser.press(&format!("{TAB}{TAB}{ENTER}"));
+    wait_for_text(&browser, "peak-title", "^Peak 2 of ");
+    assert_ne!(
+        text_of(&browser, "peak-revision"),
+        largest["revision"].to_string()
+    );
+    browser.click("#peak-larger");
+
+    // A short range around that batch has the same answer.
+    browser.click("#peak-zoom");
+    browser.wait(&is_visible("widened"));
+    browser.click("#largest");
+    wait_for_largest(&browser, largest);
+    assert_fits_on_a_phone(&browser);
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn largest_batch_of_the_last_minutes_is_explained_as_text() {
+    let browser = Browser::open();
+    let past = ["--for", "2m", "--do", "create-tables count 200 at 1m"];
+    let cluster = Cluster::start_after(&past, &["--format", "columnar"]);
+    browser.visit(&cluster.url);
+    browser.wait(&is_visible("largest"));
+    browser.click("#largest");
+    wait_for_largest(&browser, &cluster.get("/v1/sizes")["summary"]["largest"]);
+
+    // An explanation can contain the names of nodes. A bucket of an earlier release has none.
+    let open = |largest: &str| {
+        browser.value(&format!(
+            "Promise.all([import('./page/peaks.js'), import('./page/peak-dialog.js')]).then(([{{ findPeaks }}, {{ openPeak }}]) =>
+                openPeak(findPeaks([{{ from_ms: 0, to_ms: 600000, batches: 2, leases: 5, record_bytes: 90,
+                    largest_bytes: 70, largest: {largest} }}], null), 0))"
+        ));
+    };
+    open(
+        "{ time: 1, revision: null, record_bytes: 70, stored_bytes: 80, leases: 5, explanation: '<b>x</b>' }",
+    );
+    assert_eq!(text_of(&browser, "peak-explanation"), "<b>x</b>");
+    open("null");
+    assert_eq!(text_of(&browser, "peak-bytes"), "70 B");
+    assert_eq!(text_of(&browser, "peak-time"), "1 Jan 00:00 to 00:10 UTC");
+    wait_for_text(&browser, "peak-explanation", "^The cause is not known");
+    assert_eq!(browser.errors(), [""; 0]);
+}
