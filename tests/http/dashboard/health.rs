@@ -79,6 +79,46 @@ fn banner_counts_all_outages_that_overlap() {
 }
 
 #[test]
+#[cfg(unix)]
+#[ignore = "needs chromedriver"]
+fn banner_of_a_driver_counts_the_partitions_of_all_lost_nodes() {
+    use leasehold_test_util::eventually;
+
+    use crate::support::processes::{Instance, Node};
+
+    let browser = Browser::open();
+    let driver = Instance::start(&["--replicas", "3"]);
+    let mut nodes = ["a", "b", "c"].map(|name| Node::start(&driver, name, &[]));
+    driver.until_held();
+    browser.visit(&driver.url);
+    wait_for_text(&browser, "health", "^All 40 partitions served$");
+    nodes[0].kill();
+    // The second node is lost after a later renewal, so its leases expire later.
+    let renewals = driver.status().renewals;
+    driver.until("the leases are renewed", |status| {
+        status.renewals > renewals
+    });
+    nodes[1].kill();
+    driver.until("the last node serves all", |status| {
+        status.nodes[2].leases == 40 && status.open_outages == 0 && status.outages > 0
+    });
+    // A stall of the machine can add an outage at any time, so each attempt reads the list again.
+    eventually("the banner agrees with the recorded outages", || {
+        let list = driver.get("/v1/outages");
+        let outages = list["outages"].as_array().unwrap().iter();
+        let partitions: u64 = outages
+            .map(|outage| outage["partitions"].as_u64().unwrap())
+            .sum();
+        let details = text_of(&browser, "health-details");
+        let recent = details
+            .split_once("served.")
+            .map_or("", |(_, recent)| recent);
+        let is_counted = recent.contains(&format!(" {} partitions ", partitions.min(40)));
+        is_counted.then_some(()).ok_or(details)
+    });
+}
+
+#[test]
 #[cfg_attr(unix, ignore = "needs chromedriver")]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn page_of_a_stopped_process_is_stale_within_10_seconds() {

@@ -97,9 +97,9 @@ function summarize() {
   }
   if (unknown > 0) {
     const missing = groups - served - unknown;
-    const details = [error, overlap, nodes, `${count(served)} served`, missing > 0 && `${count(missing)} not served`];
-    const level = error || missing > 0 ? 'bad' : 'warn';
-    return { level, title: `${plural(unknown, 'partition')} unknown`, details: details.filter(Boolean).join('; ') };
+    const details = [error, overlap, nodes, `${count(served)} served`].filter(Boolean).join('; ');
+    if (missing > 0) return { level: 'bad', title: `${plural(missing, 'partition')} not served, ${count(unknown)} unknown`, details };
+    return { level: error ? 'bad' : 'warn', title: `${plural(unknown, 'partition')} unknown`, details };
   }
   if (isPlannedMove()) {
     const title = `${count(served)} of ${plural(groups, 'partition')} served`;
@@ -142,18 +142,24 @@ function summarize() {
 function describeRecentOutages({ outage, time, groups }) {
   const periods = unservedPeriods(time - RECENT);
   const outages = periods.flatMap((period) => period.outages);
-  if (outages.length > 1) {
-    // Several outages can affect the same partition, so their sum is an upper bound.
-    const partitions = Math.min(groups, outages.reduce((sum, { partitions }) => sum + partitions, 0));
-    const length = periods.reduce((sum, { from, to }) => sum + to - from, 0);
-    const about = outages.every((it) => it.is_measured) ? '' : 'about ';
-    const effect = `affected up to ${plural(partitions, 'partition')} for ${about}${seconds(length)}${periods.length > 1 ? ' in all,' : ''}`;
-    return `. ${plural(outages.length, 'outage')} ${effect} until ${clock(periods[periods.length - 1].to)}`;
+  if (outages.length === 0) {
+    // A real driver can see unserved partitions without recording an outage, or before it does so.
+    if (!outage?.to || time >= outage.to + RECENT || (isDriver() && outage.longest_ms < MAX_PLANNED)) return '';
+    const length = `${outage.is_upper_bound ? 'at most ' : ''}${seconds(outage.longest_ms)}`;
+    return `. ${describeUnserved(outage.groups)} for ${length} until ${clock(outage.to)}`;
   }
-  if (!outage?.to || time >= outage.to + RECENT || (isDriver() && outage.longest_ms < MAX_PLANNED)) return '';
-  const length = `${outage.is_upper_bound ? 'at most ' : ''}${seconds(outage.longest_ms)}`;
-  return `. ${plural(outage.groups, 'partition')} ${outage.groups === 1 ? 'was' : 'were'} not served for ${length} until ${clock(outage.to)}`;
+  const partitions = outages.reduce((sum, it) => sum + it.partitions, 0);
+  // Several outages can affect the same partition, so their sum is an upper bound.
+  const effect = outages.length === 1
+    ? describeUnserved(partitions)
+    : `${plural(outages.length, 'outage')} affected up to ${plural(Math.min(groups, partitions), 'partition')}`;
+  const about = outages.every((it) => it.is_measured) ? '' : 'about ';
+  const length = seconds(periods.reduce((sum, { from, to }) => sum + to - from, 0));
+  return `. ${effect} for ${about}${length}${periods.length > 1 ? ' in all,' : ''} until ${clock(periods[periods.length - 1].to)}`;
 }
+
+/** @param {number} partitions */
+const describeUnserved = (partitions) => `${plural(partitions, 'partition')} ${partitions === 1 ? 'was' : 'were'} not served`;
 
 /** Whether a real driver's partitions seem to be unserved only because they change their holder. A simulation knows that, and reports no outage. */
 export function isPlannedMove() {

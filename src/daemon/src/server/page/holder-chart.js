@@ -93,7 +93,9 @@ function stackedData() {
   const layers = holders.nodeColumns.map((column) => Array.from(column, (n, i) => (sums[i] += n ?? 0)));
   const outages = outageTimes();
   const unserved = all.map((n, i) => (sums[i] < (n ?? 0) && isInOutage(i, outages) ? n : 0));
-  return [times, all, unserved, ...layers.reverse()];
+  // Nothing is unknown or moving before the first lease is served.
+  const first = sums.findIndex(Boolean);
+  return [times, all.map((n, i) => (first >= 0 && i >= first ? n : 0)), unserved, ...layers.reverse()];
 }
 
 /** Highest and lowest number of leases, and that of the node under the pointer. */

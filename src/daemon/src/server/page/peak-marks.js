@@ -53,8 +53,8 @@ export function drawPeaks(plot) {
   for (const [rank, peak] of [...peaks.entries()].reverse()) {
     const x = plot.valToPos(peak.time / 1e3, 'x', true);
     if (x < bbox.left - 1 || x > bbox.left + bbox.width + 1) continue;
-    const y = plot.valToPos(peak.bytes, 'y', true);
-    const foot = Math.min(plot.valToPos(peak.usualBytes, 'y', true), bbox.top + bbox.height);
+    // A small delta can be below the axis, because the lowest line includes the bookkeeping.
+    const [y, foot] = [peak.bytes, peak.usualBytes].map((size) => Math.min(plot.valToPos(size, 'y', true), bbox.top + bbox.height));
     ctx.globalAlpha = 0.25;
     ctx.fillRect(x - devicePixelRatio / 2, y, devicePixelRatio, foot - y);
     ctx.globalAlpha = 1;
