@@ -40,16 +40,16 @@ fn banner_counts_all_outages_that_overlap() {
         "health",
         &format!("^{unserved} partitions not served$"),
     );
-    let seconds = (status["time"].as_u64().unwrap() - from) / 1_000;
-    // The time is updated ten times a second, so wait for its next value.
-    let shown = text("outage-time");
-    browser.wait(&format!("{shown} !== {}", browser.value(&shown)));
-    let shown = text_of(&browser, "outage-time");
-    let shown_seconds = shown.trim_start_matches("for ").trim_end_matches('s');
-    // On a very slow machine, the time has reached minutes.
-    let is_long_enough =
-        shown.contains('m') || shown_seconds.parse::<f64>().unwrap() >= seconds as f64;
-    assert!(is_long_enough, "{shown} instead of {seconds}s");
+    browser.value(
+        "import('./page/cluster.js').then(({ cluster }) => void (window.cluster = cluster))",
+    );
+    let shown_millis = format!(
+        r"[...{}.matchAll(/([\d.]+)([ms])/g)].reduce((sum, [, n, unit]) => sum + n * (unit === 'm' ? 60000 : 1000), 0)",
+        text("outage-time")
+    );
+    browser.wait(&format!(
+        "{shown_millis} > cluster.status.time - {from} - 1000"
+    ));
 
     operate("start-node", "node2");
     cluster.until("both outages have ended", |status| status["outages"] == 2);
