@@ -28,11 +28,7 @@ fn wait_for_largest(browser: &Browser, batch: &Value) {
         text_of(browser, "peak-revision"),
         batch["revision"].to_string()
     );
-    let explanation = batch["explanation"].as_str().unwrap().to_lowercase();
-    assert_eq!(
-        text_of(browser, "peak-explanation").to_lowercase(),
-        explanation
-    );
+    assert_eq!(text_of(browser, "peak-explanation"), batch["explanation"]);
     let exact = format!("({} bytes)", batch["record_bytes"]);
     assert!(
         text_of(browser, "peak-bytes")
@@ -105,21 +101,15 @@ fn largest_batch_of_the_last_minutes_is_explained_as_text() {
     browser.click("#largest");
     wait_for_largest(&browser, &cluster.get("/v1/sizes")["summary"]["largest"]);
 
-    // An explanation can contain the names of nodes. A bucket of an earlier release has none.
-    let open = |largest: &str| {
-        browser.value(&format!(
-            "Promise.all([import('./page/peaks.js'), import('./page/peak-dialog.js')]).then(([{{ findPeaks }}, {{ openPeak }}]) =>
-                openPeak(findPeaks([{{ from_ms: 0, to_ms: 600000, batches: 2, leases: 5, record_bytes: 90,
-                    largest_bytes: 70, largest: {largest} }}], null), 0))"
-        ));
-    };
-    open(
-        "{ time: 1, revision: null, record_bytes: 70, stored_bytes: 80, leases: 5, explanation: '<b>x</b>' }",
+    // An explanation can contain the names of nodes, and an earlier release has kept few facts.
+    browser.value(
+        "import('./page/peak-dialog.js').then(({ openPeak }) => openPeak([{
+            time: 0, revision: null, record_bytes: 70, stored_bytes: null, leases: null,
+            explanation: '<b>x</b>',
+        }], 0))",
     );
     assert_eq!(text_of(&browser, "peak-explanation"), "<b>x</b>");
-    open("null");
     assert_eq!(text_of(&browser, "peak-bytes"), "70 B");
-    assert_eq!(text_of(&browser, "peak-time"), "1 Jan 00:00 to 00:10 UTC");
-    wait_for_text(&browser, "peak-explanation", "^The cause is not known");
+    assert_eq!(text_of(&browser, "peak-revision"), "not known");
     assert_eq!(browser.errors(), [""; 0]);
 }

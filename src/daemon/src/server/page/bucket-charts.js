@@ -11,7 +11,7 @@ import { lengthOf, outageMark, outagesIn } from './outages.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
-/** @typedef {Omit<import('./history.js').Bucket, 'formats' | 'record_bytes' | 'largest_bytes' | 'largest'>} Bucket */
+/** @typedef {Omit<import('./history.js').Bucket, 'formats' | 'record_bytes' | 'largest'>} Bucket */
 
 const DAY = 86_400_000;
 /** Ticks of the durations of outages, milliseconds. */

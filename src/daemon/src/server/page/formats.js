@@ -118,7 +118,7 @@ function startChart(id, field, currentPoints) {
       distr: 3,
       range: (/** @type {any} */ _, /** @type {number} */ low) => {
         const padding = isSize ? 2.5 : 1.5;
-        const high = Math.max(highestWithoutOutlier(columns()), isSize ? (currentPeaks()[0]?.bytes ?? 0) : 0);
+        const high = Math.max(highestWithoutOutlier(columns()), isSize ? (currentPeaks()[0]?.record_bytes ?? 0) : 0);
         return low > 0 && low < Infinity ? [low / padding, high * padding] : [10, 1e3];
       },
     },

@@ -2,7 +2,7 @@
 // The dialog that explains a peak. Its buttons lead to all other peaks of the range, so no pointer is needed.
 
 import { element, makeDismissible, setText } from './dom.js';
-import { bytes, count, dateAndClock, plural, sentence, timeRange } from './format.js';
+import { bytes, count, dateAndClock, plural } from './format.js';
 import { zoom } from './range.js';
 
 /** @typedef {import('./peaks.js').Peak} Peak */
@@ -36,14 +36,14 @@ export function openPeak(peaks, rank) {
 }
 
 /** @param {Peak} peak */
-function showBatch({ batch, bucket, bytes: size }) {
+function showBatch({ time, revision, record_bytes: size, stored_bytes: stored, leases, explanation }) {
   const record = `${bytes(size)}${size < 1e3 ? '' : ` (${plural(size, 'byte')})`}`;
   const facts = {
-    time: batch ? dateAndClock(batch.time) : timeRange(bucket.from_ms, bucket.to_ms),
-    revision: batch?.revision ? String(batch.revision) : 'not known',
-    bytes: batch ? `${record}, or ${bytes(batch.stored_bytes)} with keys and bookkeeping` : record,
-    leases: batch ? count(batch.leases) : `at most ${count(bucket.leases)}`,
-    explanation: sentence(batch?.explanation ?? 'The cause is not known, because an earlier release has merged the size records of this time.'),
+    time: dateAndClock(time),
+    revision: revision === null ? 'not known' : String(revision),
+    bytes: stored === null ? record : `${record}, or ${bytes(stored)} with keys and bookkeeping`,
+    leases: leases === null ? 'not known' : count(leases),
+    explanation,
   };
   for (const [name, text] of Object.entries(facts)) setText(element(`peak-${name}`), text);
 }

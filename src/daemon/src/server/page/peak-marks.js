@@ -20,7 +20,7 @@ const REACH = 0.3;
 /** The peaks of the selected range, largest first. There are none until that range is loaded. */
 export function currentPeaks() {
   const { sizes } = loaded;
-  return sizes && isSelectionLoaded() ? findPeaks(coveredBuckets(sizes), sizes.summary.largest) : [];
+  return sizes && isSelectionLoaded() ? findPeaks(coveredBuckets(sizes)) : [];
 }
 
 export function startPeaks() {
@@ -31,7 +31,7 @@ export function startPeaks() {
     if (!isSelectionLoaded()) return;
     const peaks = currentPeaks();
     button.hidden = peaks.length === 0;
-    if (peaks.length > 0) setText(button, `Largest: ${bytes(peaks[0].bytes)}`);
+    if (peaks.length > 0) setText(button, `Largest: ${bytes(peaks[0].record_bytes)}`);
     if (isClicked) openPeak(peaks, 0);
     isClicked = false;
   };
@@ -51,10 +51,11 @@ export function drawPeaks(plot) {
   ctx.fillStyle = colour('--ink');
   // Where marks overlap, a click selects the last one, so the largest peak comes last.
   for (const [rank, peak] of [...peaks.entries()].reverse()) {
-    const x = plot.valToPos(peak.time / 1e3, 'x', true);
+    // A peak from an earlier release has the start of its 10 minutes as its time, which can be before the first batch.
+    const x = plot.valToPos(Math.max(peak.time, peak.bucket.from_ms) / 1e3, 'x', true);
     if (x < bbox.left - 1 || x > bbox.left + bbox.width + 1) continue;
     // A small delta can be below the axis, because the lowest line includes the bookkeeping.
-    const [y, foot] = [peak.bytes, peak.usualBytes].map((size) => Math.min(plot.valToPos(size, 'y', true), bbox.top + bbox.height));
+    const [y, foot] = [peak.record_bytes, peak.usualBytes].map((size) => Math.min(plot.valToPos(size, 'y', true), bbox.top + bbox.height));
     ctx.globalAlpha = 0.25;
     ctx.fillRect(x - devicePixelRatio / 2, y, devicePixelRatio, foot - y);
     ctx.globalAlpha = 1;
@@ -74,7 +75,7 @@ export function drawPeaks(plot) {
       right: x + reach,
       top: y - reach,
       bottom: y + reach,
-      describe: () => `${dayAndClock(peak.time)}: a batch of ${bytes(peak.bytes)}. Click to see why.`,
+      describe: () => `${dayAndClock(peak.time)}: a batch of ${bytes(peak.record_bytes)}. Click to see why.`,
       open: () => openPeak(peaks, rank),
     });
   }
