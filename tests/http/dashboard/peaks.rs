@@ -1,5 +1,6 @@
 //! The peaks in the chart of sizes, and their explanations.
 
+use leasehold_test_util::eventually;
 use serde_json::Value;
 
 use super::{Cluster, assert_fits_on_a_phone, is_visible, text, text_of, wait_for_text};
@@ -57,8 +58,14 @@ fn two_clicks_explain_the_largest_batch_of_a_long_run() {
     browser.click("label:has(#period-Infinity)");
     // The charts are drawn together with this label.
     wait_for_text(&browser, "range", "UTC$");
-    let point = browser.value(HIGHEST_MARK);
-    browser.click_at(point[0].as_u64().unwrap(), point[1].as_u64().unwrap());
+    // The text above the chart can grow, and so move the chart just before the click.
+    eventually("a click on the ring opens the dialog", || {
+        let [x, y]: [u64; 2] =
+            serde_json::from_value(browser.value(HIGHEST_MARK)).map_err(|_| "no ring")?;
+        browser.click_at(x, y);
+        let is_open = browser.value(&is_visible("peak")) == true;
+        is_open.then_some(()).ok_or("the click has missed")
+    });
     wait_for_largest(&browser, largest);
     browser.press(ESCAPE);
 
@@ -83,7 +90,7 @@ fn two_clicks_explain_the_largest_batch_of_a_long_run() {
 
     // A short range around that batch has the same answer.
     browser.click("#peak-zoom");
-    browser.wait(&is_visible("widened"));
+    browser.wait(&is_visible("reset-zoom"));
     browser.click("#largest");
     wait_for_largest(&browser, largest);
     assert_fits_on_a_phone(&browser);
