@@ -68,7 +68,7 @@ fn charts_say_where_they_begin_after_a_restart() {
     }
 
     // A range before the restart must not be labelled with later numbers.
-    browser.wait("document.querySelector('#shares .labels li')");
+    browser.wait("document.querySelector('#shares .labels li') && document.querySelector('#margins .labels li')");
     browser.value(&format!(
         "import('./page/range.js').then(({{ zoom }}) => zoom({start} - 90000, {start} - 30000))"
     ));

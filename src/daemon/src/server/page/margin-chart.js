@@ -32,7 +32,7 @@ export function startMarginChart() {
     start: chartStart,
     draw: (u) => {
       const [margin, delay] = [valueAt(margins, edgeRow(times)), valueAt(delays, edgeRow(times))];
-      if (margin === null || delay === null) return;
+      if (margin === null || delay === null) return drawLabels(u, []);
       drawLevel(u, 0, '--bad');
       drawLabels(u, [
         { value: margin, text: `margin ${duration(margin * 1e3)}`, ink: '--accent', strong: true, term: 'margin' },
