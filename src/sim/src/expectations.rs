@@ -23,8 +23,9 @@ pub struct ExpectationResult {
     /// The lowest or the highest value that the scenario allows.
     #[serde(flatten)]
     pub limit: Limit,
-    /// The measured value at `percentile`. Times have a precision of 0.1%. It is `None` if there
-    /// was nothing to measure, which happens if the limit is on the margin of renewals and no
+    /// The measured value at `percentile`. The minimum and the maximum are exact, and other
+    /// percentiles of times have a precision of 0.1%. It is `None` if there was nothing to
+    /// measure, which happens if the limit is on the margin of renewals and no
     /// lease was renewed.
     pub measured: Option<u64>,
     /// Whether the runs have shown that the limit holds. A missing value does not meet any limit.

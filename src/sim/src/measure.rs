@@ -647,7 +647,8 @@ impl LoadWindow {
 /// Three digits give a [`Distribution`] a precision of 0.1%. More digits would need more memory.
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// A histogram of durations, each stored in whole microseconds and with a precision of 0.1%.
+/// A histogram of durations in whole microseconds. The minimum, the maximum and the mean are exact,
+/// and the percentiles between them have a precision of 0.1%.
 ///
 /// # Examples
 ///
@@ -666,6 +667,11 @@ const SIGNIFICANT_DIGITS: u8 = 3;
 pub struct Distribution {
     /// `None` if there are no values. This saves memory, as most runs leave some metrics empty.
     values: Option<Histogram<u64>>,
+    /// The histogram knows only the edges of its buckets, so the extremes and the sum are kept
+    /// beside it.
+    min: Option<Duration>,
+    max: Option<Duration>,
+    sum_micros: u128,
 }
 
 impl Distribution {
@@ -679,6 +685,10 @@ impl Distribution {
             Histogram::new(SIGNIFICANT_DIGITS).expect("the precision is valid")
         });
         values.record(value.micros()).expect("the histogram grows");
+        let value = Duration::from_micros(value.micros());
+        self.min = Some(self.min.map_or(value, |min| min.min(value)));
+        self.max = self.max.max(Some(value));
+        self.sum_micros += value.as_micros();
     }
 
     /// Adds all values of another distribution.
@@ -689,6 +699,9 @@ impl Distribution {
             #[expect(clippy::expect_used, reason = "a histogram grows as needed")]
             (Some(values), Some(others)) => values.add(others).expect("the histogram grows"),
         }
+        self.min = self.min.into_iter().chain(other.min).min();
+        self.max = self.max.max(other.max);
+        self.sum_micros += other.sum_micros;
     }
 
     /// How many durations were recorded, including those that came from other distributions.
@@ -696,26 +709,26 @@ impl Distribution {
         self.values.as_ref().map_or(0, Histogram::len)
     }
 
-    /// The given percentile (0 to 100), or `None` if there are no values.
+    /// The given percentile, or `None` if there are no values. 0 gives the minimum, and 100 the
+    /// maximum.
     pub fn percentile(&self, percent: f64) -> Option<Duration> {
-        let values = self.values.as_ref()?;
-        let micros = values.value_at_percentile(percent).min(values.max());
-        Some(Duration::from_micros(micros))
+        let bucket_edge = self.values.as_ref()?.value_at_percentile(percent);
+        Some(Duration::from_micros(bucket_edge).clamp(self.min?, self.max?))
     }
 
     /// The minimum, or `None` if there are no values.
     pub fn min(&self) -> Option<Duration> {
-        Some(Duration::from_micros(self.values.as_ref()?.min()))
+        self.min
     }
 
     /// The maximum, or `None` if there are no values.
     pub fn max(&self) -> Option<Duration> {
-        Some(Duration::from_micros(self.values.as_ref()?.max()))
+        self.max
     }
 
     /// The mean in microseconds, or `None` if there are no values.
     pub fn mean_micros(&self) -> Option<f64> {
-        self.values.as_ref().map(Histogram::mean)
+        Some(self.sum_micros as f64 / self.values.as_ref()?.len() as f64)
     }
 
     /// Groups the values into buckets, and returns each bucket's inclusive upper bound and number
@@ -816,6 +829,23 @@ mod tests {
         assert_eq!(values.count(), 100_000);
         assert_eq!(distribution_us([]).percentile(50.0), None);
         assert_eq!(distribution_us([7]).percentile(99.0), Some(7 * MICROSECOND));
+    }
+
+    #[test]
+    fn extremes_and_mean_are_exact() {
+        // At these sizes, a bucket is 4,096 µs wide.
+        let mut values = distribution_us([6_000_001, 6_500_001]);
+        values.add(&distribution_us([5_500_001]));
+        values.add(&distribution_us([]));
+        let [min, max] = [5_500_001, 6_500_001].map(|micros| Some(Duration::from_micros(micros)));
+        assert_eq!([values.min(), values.percentile(0.0)], [min; 2]);
+        let highest = [
+            values.max(),
+            values.percentile(99.0),
+            values.percentile(100.0),
+        ];
+        assert_eq!(highest, [max; 3]);
+        assert_eq!(values.mean_micros(), Some(6_000_001.0));
     }
 
     #[test]
