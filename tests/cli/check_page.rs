@@ -182,3 +182,63 @@ fn page_opens_at_the_violation_zooms_and_shows_events() {
     ));
     assert_eq!(browser.errors(), Vec::<String>::new());
 }
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn page_begins_with_a_failed_expectation() {
+    let folder = folder();
+    let scenario =
+        "expect = [{ measure = 'margin', at_least = 0 }, { measure = 'unserved', at_most = '1s' }]";
+    std::fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    let command =
+        "check my.toml --tables 1 --for 1m --do crash-node+node1+at+20s --seeds 2 --html page.html";
+    let output = leasehold(folder.path(), command).expect_code(1);
+    let (_, failure) = output.stderr.trim_end().split_once("error: ").unwrap();
+    let browser = Browser::open();
+    browser.visit(&format!("file://{}/page.html", folder.path().display()));
+    browser.wait("document.getElementById('verdict').innerText.includes('Longest outage')");
+    for media in ["screen", "print"] {
+        browser.emulate_dark_media(media);
+        let text = browser.value("document.body.innerText");
+        let lines = text.as_str().unwrap().lines();
+        let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
+        assert!(lines[0].ends_with("an expectation is not met"), "{text}");
+        assert_eq!([lines[1], lines[3]], ["Not met", "Met"]);
+        assert!(
+            lines[2].starts_with(failure) && lines[2].contains("2 seeds"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn printed_page_has_the_whole_violation_in_colour() {
+    let folder = folder();
+    stdout_of(folder.path(), 1, "check beyond-skew --html page.html");
+    let browser = Browser::open();
+    browser.emulate_dark_media("screen");
+    browser.visit(&format!("file://{}/page.html", folder.path().display()));
+    browser.wait("document.querySelector('#events button')");
+    browser.emulate_dark_media("print");
+    // A printer gets the page in one step, so that no script can react to the width of the paper.
+    let printed = browser.value(
+        "(() => {
+            dispatchEvent(new Event('beforeprint'));
+            document.body.style.width = '600px';
+            const canvas = document.querySelector('canvas');
+            const events = document.getElementById('events');
+            const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+            return {
+                chart_fits: canvas.getBoundingClientRect().right <= document.body.getBoundingClientRect().right,
+                has_dark_ink: data.some((red, at) => at % 4 == 0 && red < 40 && data[at + 2] < 40 && data[at + 3] > 200),
+                events_fit: events.scrollHeight <= events.clientHeight && events.scrollWidth <= events.clientWidth,
+                legend: getComputedStyle(document.querySelector('#legend i')).printColorAdjust,
+            };
+        })()",
+    );
+    let expected =
+        json!({"chart_fits": true, "has_dark_ink": true, "events_fit": true, "legend": "exact"});
+    assert_eq!(printed, expected);
+    assert_eq!(browser.errors(), Vec::<String>::new());
+}

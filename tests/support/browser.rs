@@ -155,6 +155,14 @@ impl Browser {
         let errors = entries.filter(|entry| entry["level"] == "SEVERE");
         errors.map(|entry| entry["message"].to_string()).collect()
     }
+
+    /// Emulates a type of media, `screen` or `print`, for a user who prefers dark colours.
+    pub fn emulate_dark_media(&self, media: &str) {
+        let features = json!([{"name": "prefers-color-scheme", "value": "dark"}]);
+        let params = json!({"media": media, "features": features});
+        let command = json!({"cmd": "Emulation.setEmulatedMedia", "params": params});
+        post(&format!("{}/goog/cdp/execute", self.session), &command);
+    }
 }
 
 impl Drop for Browser {

@@ -56,21 +56,28 @@ pub(crate) fn describe_worst_seeds(
     text
 }
 
-/// The worst seed of the first expectation that is not met.
+/// The worst seed of the first expectation that has failed, or else of the first one that the runs
+/// have left open.
 pub(crate) fn first_failed_seed(results: &[ExpectationResult]) -> Option<u64> {
-    results.iter().find(|result| !result.is_met)?.worst_seed
+    let failed = results.iter().find(|result| result.is_failed());
+    failed
+        .or_else(|| results.iter().find(|result| !result.is_met))?
+        .worst_seed
+}
+
+/// The measured value and the limit of an expectation, as a sentence without a full stop.
+pub(crate) fn describe(result: &ExpectationResult) -> String {
+    let conjunction = if result.is_failed() { "but" } else { "and" };
+    format!(
+        "{} is {}, {conjunction} must be {}",
+        name(result),
+        measured(result),
+        limit(result)
+    )
 }
 
 /// An error with a line for each expectation that has failed.
 pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
-    let describe = |result| {
-        format!(
-            "{} is {}, but must be {}",
-            name(result),
-            measured(result),
-            limit(result)
-        )
-    };
     let unmet: Vec<_> = results
         .iter()
         .filter(|result| result.is_failed())

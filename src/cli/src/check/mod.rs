@@ -390,6 +390,7 @@ impl Check {
                 .map(|state| state.catalog.clone()),
             show_objects: self.cluster.flag().is_some() || !self.operations.texts.is_empty(),
             verdict: Verdict::of(&demands, summary),
+            seeds: summary.seeds,
             has_random_schedule: scenario.swarm.is_some(),
             arguments: self
                 .scenario

@@ -15,6 +15,8 @@ const MIN_DRAG = 8;
 /** Deadlines are converted between clocks, so guards that overlap by less than this do not count. */
 const ROUNDING = 10;
 const AXIS_HEIGHT = 26;
+/** About the width of a sheet of paper. page.css scales the chart to the exact width. */
+const PRINT_WIDTH = 760;
 
 const element = (id) => document.getElementById(id);
 const data = JSON.parse(element('data').textContent);
@@ -327,12 +329,20 @@ function draw({ ctx, bbox }) {
 }
 
 function redraw() {
-  const outerWidth = element('chart').clientWidth;
+  const outerWidth = isPrinting ? PRINT_WIDTH : element('chart').clientWidth;
   width = outerWidth - nameWidth - 20;
   plot.batch(() => {
     plot.setSize({ width: outerWidth, height: layOut() + 2 * AXIS_HEIGHT });
     plot.setScale('x', { min: view.from / SECOND, max: view.to / SECOND });
   });
+}
+
+/** A canvas keeps its pixels on paper, so it is drawn again: for the width of a sheet, and in the light colours. */
+function setPrinting(value) {
+  isPrinting = value;
+  document.documentElement.style.colorScheme = isPrinting ? 'light' : '';
+  colours.clear();
+  redraw();
 }
 
 function makePlot() {
@@ -409,7 +419,7 @@ function listEvents() {
   const listed = all.slice(-MAX_LISTED_EVENTS);
   const which = listed.length < all.length ? `The last ${listed.length} of ${all.length.toLocaleString('en')} lines` : 'The lines';
   const about = data.group ? ` Lines about partitions other than ${data.group} are left out.` : '';
-  element('event-count').textContent = `${which} of the transcript for the visible time are listed here.${about} Click a line to mark it in the chart.`;
+  element('event-count').textContent = `${which} of the transcript for the visible time are listed here.${about}`;
   const buttons = listed.map((event) => {
     const button = document.createElement('button');
     button.textContent = event.line;
@@ -441,7 +451,7 @@ function offerFocus() {
   const text = document.createElement('dd');
   term.textContent = 'Longest outage';
   text.textContent = longest ? `At ${timeText(longest.from)}: ${labelsOf(longest)[0]}.` : 'No partition is interrupted in this chart.';
-  element('verdict').prepend(term, text);
+  element('verdict').querySelector('.run').previousElementSibling.before(term, text);
 }
 
 const colours = new Map();
@@ -455,6 +465,7 @@ let view = whole;
 /** The width of the lanes, without their names. */
 let width = 0;
 let selected = null;
+let isPrinting = false;
 const plot = makePlot();
 
 element('zoom-in').onclick = () => zoom(1 / 3);
@@ -469,6 +480,8 @@ for (const { guards, from, to } of overlaps) {
 }
 show(data.is_violated && whole.to >= end ? violationRange() : whole);
 new ResizeObserver(() => requestAnimationFrame(redraw)).observe(element('toolbar'));
+addEventListener('beforeprint', () => setPrinting(true));
+addEventListener('afterprint', () => setPrinting(false));
 matchMedia('(prefers-color-scheme: dark)').onchange = () => {
   colours.clear();
   redraw();

@@ -7,10 +7,12 @@ use leasehold_daemon::server::dashboard;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::Scenario;
+use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
 use serde_json::json;
 
+use crate::check::expectations;
 use crate::check::report::{CampaignInfo, ViolationReport, violation_title};
 use crate::output::{count, counted};
 use crate::page::{Page, escape};
@@ -63,7 +65,7 @@ impl SeedPage<'_> {
         );
         let page = Page {
             title: &title,
-            lines: &[self.describe_run()],
+            lines: &[],
             style: &[library("uPlot.min.css"), include_str!("page.css")].join("\n"),
             sections: &sections,
         };
@@ -92,8 +94,8 @@ impl SeedPage<'_> {
         )
     }
 
-    /// The HTML of the list at the top of the page: what was violated, if anything, and the command
-    /// that replays the run.
+    /// The HTML of the list at the top of the page: what was violated or not met, if anything, and
+    /// then the run and the command that replays it.
     fn verdict(&self) -> String {
         let mut items = String::new();
         let mut add = |class: &str, term: &str, text: &str| {
@@ -130,25 +132,39 @@ impl SeedPage<'_> {
                     &format!("{}.", broken.join("; ")),
                 );
             }
-            add("command", "Replay", &report.replay_command(self.info));
         } else {
+            let results = &self.info.verdict.expectations;
+            for result in results.iter().filter(|result| result.is_failed()) {
+                add("bad", "Not met", &self.describe_expectation(result));
+            }
             for text in &self.info.verdict.unchecked {
                 add("bad", "Not checked", text);
             }
-            if self.info.verdict.has_failed_expectation() {
-                add(
-                    "bad",
-                    "Expectations",
-                    "An expectation of the scenario is not met. The report of the command has its values.",
-                );
+            for result in results.iter().filter(|result| !result.is_failed()) {
+                let term = if result.is_met { "Met" } else { "Not shown" };
+                add("", term, &self.describe_expectation(result));
             }
-            add(
-                "command",
-                "Replay",
-                &self.info.replay_command(self.scenario.seed),
-            );
         }
+        add("run", "Run", &self.describe_run());
+        let command = match self.report {
+            Some(report) => report.replay_command(self.info),
+            None => self.info.replay_command(self.scenario.seed),
+        };
+        add("command", "Replay", &command);
         items
+    }
+
+    /// The value and the limit of an expectation. With several seeds, the value need not be that of
+    /// the seed in the chart.
+    fn describe_expectation(&self, result: &ExpectationResult) -> String {
+        let text = expectations::describe(result);
+        let seeds = counted(self.info.seeds, "seed");
+        match result.worst_seed.filter(|_| self.info.seeds > 1) {
+            Some(worst) => {
+                format!("{text}. That is the result of {seeds}, and the worst is seed {worst}.")
+            }
+            None => format!("{text}."),
+        }
     }
 
     /// Says what the chart leaves out. Empty if it is complete.

@@ -51,6 +51,8 @@ pub(crate) struct CampaignInfo<'a> {
     /// The tables and replicas of a stored cluster.
     pub catalog: Option<Arc<Catalog>>,
     pub verdict: Verdict,
+    /// The number of finished runs on which the verdict rests.
+    pub seeds: u64,
     /// Whether to name the affected tables and zones.
     pub show_objects: bool,
     /// The flag that selects the store, after a space. Empty for the default.
