@@ -62,6 +62,7 @@ mod owner;
 #[cfg(target_os = "linux")]
 mod plain_text;
 mod plan;
+mod plan_sweep;
 mod plan_verdict;
 mod queries;
 mod releases;

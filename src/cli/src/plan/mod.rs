@@ -7,6 +7,7 @@
 //!
 //! `verdict.rs` writes the opening sentences, and the other submodules print the details.
 
+mod chart;
 mod page;
 mod report;
 mod side_by_side;
@@ -25,17 +26,17 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_embed::clock::{monotonic, wall_clock};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
-use leasehold_format::model::time::{ClusterTime, MILLISECOND, SHORT_LEASE};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::setting::parse_bytes;
-use leasehold_metadata::config::{Origin, Settings, Surroundings};
+use leasehold_metadata::config::{Origin, Surroundings};
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::SimulationError;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
-use leasehold_sim::plan::sweep::{Cell, Point, Sweep};
+use leasehold_sim::plan::sweep::{Cell, Point, Setting, Sweep};
 use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
@@ -87,6 +88,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
   leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
   leasehold plan --model ignite-3,leasehold        two models side by side
   leasehold plan --model ignite-3 --sweep detection=2s..30s
+  leasehold plan --sweep tables=100..10000:5,nodes=3..48:3
   leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
   leasehold store-bench --store sled --json > disk.json
   leasehold plan --store-latency disk.json
@@ -134,8 +136,8 @@ pub(crate) struct Plan {
     quota_bytes: Option<u64>,
 
     /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection,
-    /// store-latency or network-delay. Each range has N values (8 by default), which grow by a
-    /// constant factor
+    /// store-latency, network-delay, nodes or tables. Each range has N values (8 by default),
+    /// which grow by a constant factor
     #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…")]
     sweep: Option<Sweep>,
     /// Print CSV, with one line for each combination
@@ -157,6 +159,7 @@ impl Plan {
             output_file::check(file, self.force, &given.files.except(&["html"]))?;
         }
         let mut models = given.for_each_model()?;
+        self.apply_sweep(&mut models)?;
         self.apply_leases(&mut models)?;
         let stored = self.cluster.load()?;
         if has_operations(given, &stored) {
@@ -185,6 +188,42 @@ impl Plan {
                 "--sweep takes one model: run it once for each".to_owned(),
             )),
         }
+    }
+
+    /// Refuses the flags that contradict `--sweep`, and gives the cluster the largest of the swept
+    /// sizes. That cluster is validated before any simulation, and decides how many of them fit
+    /// into memory at a time.
+    fn apply_sweep(&self, models: &mut [UserSettings]) -> Result<(), CommandError> {
+        for axis in self.sweep.iter().flat_map(Sweep::axes) {
+            let name = axis.setting.name();
+            if models
+                .iter()
+                .any(|given| given.settings.origin(name) == Origin::Flag)
+            {
+                return Err(CommandError::Usage(format!(
+                    "--{name} is also in --sweep: remove one"
+                )));
+            }
+            let Some(largest) = axis.values.last().filter(|_| axis.setting.is_count()) else {
+                continue;
+            };
+            if let Some((flag, _)) = self.cluster.flag() {
+                return Err(CommandError::Usage(format!(
+                    "--sweep can't change the {name} of the cluster of --{flag}: remove --{flag}, and describe the cluster with flags"
+                )));
+            }
+            if axis.setting == Setting::Tables && self.leases.is_given() {
+                return Err(CommandError::Usage(
+                    "--leases and the tables of --sweep both set the size: remove one".to_owned(),
+                ));
+            }
+            for given in &mut *models {
+                given
+                    .settings
+                    .add_layer(&sweep::to_flags(&[(axis.setting, *largest)]))?;
+            }
+        }
+        Ok(())
     }
 
     /// Gives the cluster of each model the size of `--leases`.
@@ -271,11 +310,7 @@ impl Plan {
     /// The cluster of one combination of a sweep. It is the same as if the values of that
     /// combination were flags.
     fn trial_at(&self, basis: &Basis, point: &Point) -> Result<Trial, CommandError> {
-        let mut flags = Settings::default();
-        for (setting, value) in point {
-            flags.set(setting.name(), setting.flag_value(*value), Origin::Flag);
-        }
-        let mut basis = self.without_faults(basis.with(&flags)?)?;
+        let mut basis = self.without_faults(basis.with(&sweep::to_flags(point))?)?;
         let config = basis.scenario.config();
         config.validate_timings(surroundings_with_clocks(&basis))?;
         basis.scenario.validate()?;
@@ -412,21 +447,6 @@ impl Plan {
     }
 
     fn print_sweep(&self, basis: &Basis, trial: &Trial, sweep: &Sweep) -> Result<(), CommandError> {
-        let is_swept = |name| {
-            sweep
-                .columns
-                .iter()
-                .chain([&sweep.rows])
-                .any(|axis| axis.setting.name() == name)
-        };
-        if let Some(name) = SIMULATED
-            .iter()
-            .find(|name| is_swept(**name) && basis.settings.origin(name) == Origin::Flag)
-        {
-            return Err(CommandError::Usage(format!(
-                "--{name} is also in --sweep: remove one"
-            )));
-        }
         let capacity = self.capacity(&trial.scenario)?;
         let forecast = |point: &Point| match self.trial_at(basis, point) {
             Ok(trial) => Cell::of(point, &trial, capacity),
@@ -437,18 +457,8 @@ impl Plan {
         };
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);
-        // Collect the settings that have the same value in all combinations, because the report
-        // lists only those. Some defaults follow a swept setting: for example, a short lease
-        // interval also shortens the detection and the election.
-        let has_short_leases =
-            is_swept("lease-interval") && sweep.rows.values.first() < Some(&SHORT_LEASE);
-        let mut fixed = SIMULATED.to_vec();
-        fixed.retain(|name| match *name {
-            "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
-            "detection" | "election" if has_short_leases => false,
-            "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
-            name => !is_swept(name),
-        });
+        let fixed = sweep::fixed_settings(basis, sweep)?;
+        let cluster = sweep::describe_cluster(trial, sweep);
         let statements = verdict::of_sweep(basis, trial, sweep, &cells);
         let mut paragraphs = statements.paragraphs();
         let verdict = paragraphs.concat();
@@ -462,10 +472,7 @@ impl Plan {
                 .values(&fixed)
                 .map(|(name, value)| format!("{name} {value}"))
                 .collect();
-            let mut lines = vec![
-                report::describe_cluster(trial),
-                values.join(" · ") + " (* means assumed)",
-            ];
+            let mut lines = vec![cluster.clone(), values.join(" · ") + " (* means assumed)"];
             lines.extend(basis.notes(&fixed));
             output_file::write(
                 file,
@@ -481,15 +488,16 @@ impl Plan {
             }
             (_, true) => output::print(&sweep::to_csv(&cells)),
             _ if self.all => output::print(&format!(
-                "{verdict}\n{sources}{assumptions}{}\n{}{}",
+                "{verdict}\n{sources}{assumptions}{}\n{cluster}{}",
                 sweep::to_text(sweep, &cells),
-                report::describe_cluster(trial),
                 basis.to_last_section(&fixed)
             )),
             _ => {
                 let table = sweep::overview(sweep, &cells);
                 let answer = format!("{verdict}\n{table}");
-                output::print(&summary::of_answer(&answer, &sources, basis, trial, &fixed))
+                output::print(&summary::of_answer(
+                    &answer, &sources, basis, &cluster, &fixed,
+                ))
             }
         })
     }

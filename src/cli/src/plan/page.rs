@@ -1,6 +1,7 @@
 //! The page of `plan --sweep --html`: a heat map of the margins, a chart of the stored bytes
-//! against the outage, and a table of the recommended settings. A *cell* is the forecast for one
-//! combination of the swept values. `page.html` is the template of the sections.
+//! against the outage, and tables of the settings that are recommended or exceed a limit. A *cell*
+//! is the forecast for one combination of the swept values. `page.html` is the template of the
+//! sections.
 
 use std::fmt::Write;
 
@@ -9,14 +10,13 @@ use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 
 use crate::output::bytes;
-use crate::page::{Page, escape, table_row, x_tick, x_title, y_tick};
-use crate::plan::report::{in_seconds, percent, short_time};
-use crate::plan::sweep::{errors, recommendation};
-use crate::plan::verdict::TIGHT;
+use crate::page::{Page, escape, table_row};
+use crate::plan::chart::{self, Dot};
+use crate::plan::report::{in_seconds, percent};
+use crate::plan::sweep::{errors, recommendation, value_text};
+use crate::plan::verdict::{TIGHT, describe_exceeded};
 
-/// Minimum vertical distance between two labels of lease intervals in the chart, in percent of its
-/// height.
-const LABEL_DISTANCE: f64 = 4.0;
+const LIMIT_LEGEND: &str = "<li><i class='exceeds'></i>Striped, or a point with a red ring: a limit is exceeded within a year, so the setting is not recommended.</li>";
 
 pub(crate) fn to_html(
     verdict: &[String],
@@ -31,10 +31,22 @@ pub(crate) fn to_html(
         )
     });
     let settings: Vec<_> = settings.iter().map(|line| escape(line)).collect();
+    let exceeding: Vec<_> = cells
+        .iter()
+        .filter(|cell| cell.exceeded_limit.is_some())
+        .collect();
+    let limit_legend = if exceeding.is_empty() {
+        ""
+    } else {
+        LIMIT_LEGEND
+    };
     let parts = [
         ("{tight}", TIGHT.to_owned()),
-        ("{sensible}", recommendation(sweep).to_owned()),
+        ("{sensible}", recommendation(sweep)),
+        ("{limit legend}", limit_legend.to_owned()),
         ("{errors}", errors.collect()),
+        ("{caption}", caption(sweep)),
+        ("{limits}", limits(&exceeding)),
         ("{heat map}", heat_map(sweep, cells)),
         ("{chart}", chart(sweep, cells)),
         ("{choices}", choices(cells)),
@@ -65,7 +77,7 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
         sweep.width()
     );
     for value in sweep.columns.iter().flat_map(|axis| &axis.values) {
-        let _ = write!(html, "<th scope='col'>{}</th>", short_time(*value));
+        let _ = write!(html, "<th scope='col'>{}</th>", value_text(*value));
     }
     let max_margin = cells
         .iter()
@@ -75,21 +87,21 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
         let _ = write!(
             html,
             "</tr>\n<tr><th scope='row'>{}</th>",
-            short_time(*value)
+            value_text(*value)
         );
         for cell in row {
             let margin = cell.margin.unwrap_or_default();
             let text = match cell.verdict {
                 None => "–".to_owned(),
                 Some(Verdict::Lapses) => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
-                Some(_) => format!("{:.1}", in_seconds(margin)),
+                Some(_) => format!("{:.2}", in_seconds(margin)),
             };
             let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;
             let shade = 100.0 * share.sqrt();
             let _ = write!(
                 html,
-                "<td class='{}' style='--shade:{shade:.0}%' title='{}'>{text}</td>",
-                class(cell),
+                "<td class='{}' style='--shade:{shade:.0}%' title=\"{}\">{text}</td>",
+                classes(cell),
                 describe(cell)
             );
         }
@@ -97,93 +109,125 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
     html + "</tr>"
 }
 
-/// An SVG scatter plot with a point for each combination of settings. It shows the bytes stored per
-/// day against the outage after the crash of a node.
-fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
-    let values = |cell: &Cell| Some((in_seconds(cell.node_outage?), cell.bytes_per_day? as f64));
-    let Some((outage, size)) = cells
-        .iter()
-        .filter_map(values)
-        .reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
-    else {
-        return "<p>No combination keeps its leases and serves all partitions after a crash.</p>"
-            .to_owned();
+/// Says what the labels of the chart are, and what their setting changes.
+fn caption(sweep: &Sweep) -> String {
+    let (labels, effect) = match sweep.rows.setting {
+        Setting::LeaseInterval => (
+            "lease intervals",
+            "Longer leases need fewer writes, but take longer to replace after a crash.",
+        ),
+        Setting::MaxSkew => (
+            "values of max-skew",
+            "After a lease has expired, the driver waits for that long before it grants the next one.",
+        ),
+        Setting::StoreLatency => (
+            "latencies of the store",
+            "After a crash, the new leases must be stored before a node can serve them.",
+        ),
+        Setting::NetworkDelay => (
+            "network delays",
+            "After a crash, each new lease takes several messages.",
+        ),
+        Setting::Detection => (
+            "detection times",
+            "The sooner a crash is detected, the sooner the leases of that node are no longer renewed.",
+        ),
+        Setting::Nodes => (
+            "numbers of nodes",
+            "With more nodes, a crash affects fewer partitions.",
+        ),
+        Setting::Tables => (
+            "numbers of tables",
+            "With more tables, a whole batch is larger, and a crash affects more partitions.",
+        ),
     };
-    // The axes extend beyond the largest values, to leave room for the labels.
-    let (width, height) = (1.2 * outage, 1.1 * size);
-    let position =
-        |cell: &Cell| values(cell).map(|(x, y)| (100.0 * x / width, 100.0 - 100.0 * y / height));
-    let mut svg =
-        "<svg role='img' aria-label='Bytes per day, plotted against the outage after a node crashes'>"
-            .to_owned();
-    for tick in ticks(width) {
-        svg += &x_tick(100.0 * tick / width, &format!("{tick} s"));
-    }
-    for tick in ticks(height) {
-        let size = bytes(tick).replace(".00", "");
-        svg += &y_tick(100.0 - 100.0 * tick / height, &size);
-    }
-    let mut last_label = f64::MIN;
-    let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
-    for (value, row) in rows.filter(|_| sweep.rows.setting == Setting::LeaseInterval) {
-        if let Some((x, y)) = row
-            .iter()
-            .filter_map(position)
-            .max_by(|a, b| a.0.total_cmp(&b.0))
-            && y >= last_label + LABEL_DISTANCE
-        {
-            last_label = y;
-            let _ = writeln!(
-                svg,
-                "<text class='row' x='{x:.2}%' y='{y:.2}%' dx='12' dy='4'>{}</text>",
-                short_time(*value)
-            );
-        }
-    }
-    let mut points: Vec<_> = cells
-        .iter()
-        .filter_map(|cell| Some((cell, position(cell)?)))
-        .collect();
-    points.sort_by_key(|(cell, _)| cell.is_recommended);
-    for (cell, (x, y)) in points {
-        let _ = writeln!(
-            svg,
-            "<circle class='{}' cx='{x:.2}%' cy='{y:.2}%' r='5.5'><title>{}</title></circle>",
-            class(cell),
-            describe(cell)
-        );
-    }
-    svg += &x_title("outage after a node crashes");
-    svg + "<text class='y-axis' x='-8' y='-8'>per day</text></svg>"
+    let columns = sweep.columns.as_ref().map_or(String::new(), |axis| {
+        format!(
+            " A line joins the points of one label, which differ in {}.",
+            label(axis.setting)
+        )
+    });
+    format!("The labels are {labels}.{columns} {effect}")
 }
 
-/// At most six round values from 0 to `max`.
-fn ticks(max: f64) -> impl Iterator<Item = f64> {
-    let power = 10_f64.powf((max / 6.0).max(1.0).log10().floor());
-    let step = [1.0, 2.0, 5.0]
-        .into_iter()
-        .find(|factor| 6.0 * factor * power > max)
-        .unwrap_or(10.0)
-        * power;
-    (0..6)
-        .map(move |index| f64::from(index) * step)
-        .filter(move |tick| *tick <= max)
+/// The scatter plot, with a series of points for each row of the heat map.
+fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
+    let dot = |cell: &Cell| {
+        Some(Dot {
+            outage: in_seconds(cell.node_outage?),
+            bytes: cell.bytes_per_day? as f64,
+            class: classes(cell),
+            tooltip: describe(cell),
+            is_on_top: cell.is_recommended,
+        })
+    };
+    let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
+    let series: Vec<_> = rows
+        .map(|(value, row)| (value_text(*value), row.iter().filter_map(dot).collect()))
+        .collect();
+    chart::to_svg(&series).unwrap_or_else(|| {
+        "<p>No combination keeps its leases and serves all partitions after a crash.</p>".to_owned()
+    })
 }
 
 /// The HTML rows of the table that lists the recommended combinations of settings.
 fn choices(cells: &[Cell]) -> String {
+    let recommended: Vec<_> = cells
+        .iter()
+        .filter(|cell| cell.is_recommended)
+        .map(figures)
+        .collect();
+    if !recommended.is_empty() {
+        return table_rows(recommended);
+    }
+    let reason = if cells.iter().any(|cell| cell.verdict == Some(Verdict::Safe)) {
+        "Each combination with enough time to spare exceeds a limit, or does not recover from a crash."
+    } else {
+        "No combination in these ranges has enough time to spare. Try longer lease intervals."
+    };
+    table_row("td", &[reason])
+}
+
+/// The section that lists the combinations which exceed a limit. Empty if there are none.
+fn limits(exceeding: &[&Cell]) -> String {
+    if exceeding.is_empty() {
+        return String::new();
+    }
+    let rows = exceeding
+        .iter()
+        .map(|cell| settings(cell).chain(exceeded_limit(cell)).collect());
+    format!(
+        "<section>\n<h2>Settings that exceed a limit</h2>\n<p>The table shows the first limit that each combination exceeds within a year.</p>\n\
+         <div class='scroll'><table id='limits' class='figures'>\n{}</table></div>\n</section>",
+        table_rows(rows.collect())
+    )
+}
+
+/// The HTML rows of a table. Each row is a list of labels with their values, and the labels of the
+/// first one are the header.
+fn table_rows(rows: Vec<Vec<(String, String)>>) -> String {
     let mut html = String::new();
-    for cell in cells.iter().filter(|cell| cell.is_recommended) {
-        let (names, values): (Vec<_>, Vec<_>) = figures(cell).into_iter().unzip();
+    for row in rows {
+        let (names, values): (Vec<_>, Vec<_>) = row.into_iter().unzip();
         if html.is_empty() {
             html += &table_row("th", &names);
         }
         html += &table_row("td", &values);
     }
-    if html.is_empty() {
-        html.push_str("<tr><td>No combination in these ranges has enough time to spare. Try longer lease intervals.</td></tr>");
-    }
     html
+}
+
+/// The label and the value of each swept setting.
+fn settings(cell: &Cell) -> impl Iterator<Item = (String, String)> {
+    let point = cell.point.iter().rev();
+    point.map(|(setting, value)| (label(*setting), value_text(*value)))
+}
+
+fn exceeded_limit(cell: &Cell) -> Option<(String, String)> {
+    Some((
+        "exceeds".to_owned(),
+        describe_exceeded(cell.exceeded_limit.as_ref()?),
+    ))
 }
 
 /// The swept settings of one combination and its results, as pairs of a label and a formatted
@@ -196,20 +240,17 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
         ),
         (
             "outage",
-            cell.node_outage
-                .map(|time| format!("{:.1} s", in_seconds(time))),
+            Some(cell.node_outage.map_or("no end".to_owned(), |time| {
+                format!("{:.2} s", in_seconds(time))
+            }))
+            .filter(|_| cell.is_in_time()),
         ),
         (
             "stored per day",
             cell.bytes_per_day.map(|size| bytes(size as f64)),
         ),
     ];
-    let settings = cell
-        .point
-        .iter()
-        .rev()
-        .map(|(setting, value)| (label(*setting), short_time(*value)));
-    settings
+    settings(cell)
         .chain(
             results
                 .into_iter()
@@ -221,6 +262,7 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
 fn describe(cell: &Cell) -> String {
     let lines = figures(cell)
         .into_iter()
+        .chain(exceeded_limit(cell))
         .map(|(name, value)| format!("{name}: {value}\n"));
     let verdict = if cell.is_recommended {
         "recommended"
@@ -228,6 +270,16 @@ fn describe(cell: &Cell) -> String {
         class(cell)
     };
     lines.collect::<String>() + verdict
+}
+
+/// The CSS classes of a cell or a point.
+fn classes(cell: &Cell) -> String {
+    let limit = if cell.exceeded_limit.is_some() {
+        " exceeds"
+    } else {
+        ""
+    };
+    format!("{}{limit}", class(cell))
 }
 
 fn class(cell: &Cell) -> &'static str {

@@ -668,9 +668,14 @@ pub(crate) fn configuration_keys(trial: &Trial) -> String {
 
 /// The size of the cluster, in one sentence.
 pub(crate) fn describe_cluster(trial: &Trial) -> String {
+    paragraph(&format!("The cluster has {}.", describe_size(trial)))
+}
+
+/// The leases, tables, nodes and drivers of the cluster, as the object of a sentence.
+pub(crate) fn describe_size(trial: &Trial) -> String {
     let cluster = &trial.scenario.cluster;
-    paragraph(&format!(
-        "The cluster has {} of {}, with {} and {}.",
+    format!(
+        "{} of {}, with {} and {}",
         counted(trial.state.leases.len() as u64, "lease"),
         counted(
             trial.state.catalog.tables().iter().count() as u64,
@@ -682,7 +687,7 @@ pub(crate) fn describe_cluster(trial: &Trial) -> String {
         ),
         counted(cluster.nodes.into(), "node"),
         counted(cluster.drivers.into(), "driver"),
-    ))
+    )
 }
 
 pub(crate) fn settings_to_json(trial: &Trial) -> Value {

@@ -1,7 +1,5 @@
 //! The answer of `plan` without `--all`: the verdict, and what it rests on.
 
-use leasehold_sim::plan::trial::Trial;
-
 use crate::basis::{Basis, SIMULATED};
 use crate::output::wrapped_list;
 use crate::plan::report::{Report, describe_cluster};
@@ -27,7 +25,13 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     let sources = verdict::sources_of_reports(reports);
     if let [report] = reports {
         let answer = verdict::of_report(report).text();
-        return of_answer(&answer, &sources, report.basis, report.trial, SIMULATED);
+        return of_answer(
+            &answer,
+            &sources,
+            report.basis,
+            &describe_cluster(report.trial),
+            SIMULATED,
+        );
     }
     let mut text = verdict::of_models(reports);
     for report in reports {
@@ -42,13 +46,13 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
 }
 
 /// Completes `answer` with the paragraph `sources`, which says where its figures come from. The
-/// size of the cluster and its main settings follow if they fit on the screen. `names` are the
+/// sentence `cluster` and the main settings follow if they fit on the screen. `names` are the
 /// settings that may be listed, which excludes those that `--sweep` varies.
 pub(crate) fn of_answer(
     answer: &str,
     sources: &str,
     basis: &Basis,
-    trial: &Trial,
+    cluster: &str,
     names: &[&str],
 ) -> String {
     let last_line = last_line(basis.assumes_any(names));
@@ -59,7 +63,6 @@ pub(crate) fn of_answer(
         .map(|(name, value)| format!("{name} {value}"));
     let title = "Settings (* means assumed):".to_owned();
     let settings = wrapped_list([title].into_iter().chain(settings));
-    let cluster = describe_cluster(trial);
     let text = format!("{answer}\n{sources}\n{cluster}{settings}\n{last_line}");
     if text.lines().count() <= MAX_LINES {
         text

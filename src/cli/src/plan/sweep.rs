@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use leasehold_format::model::time::DurationExt;
+use leasehold_format::model::time::{DurationExt, SHORT_LEASE};
+use leasehold_metadata::config::{Origin, Settings};
 use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::storage::LimitKind;
-use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
+use leasehold_sim::plan::sweep::{self, Cell, Setting, Sweep};
+use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
-use crate::output::{Table, bytes, paragraph, table};
-use crate::plan::report::{heading, in_seconds, short_time};
+use crate::basis::{Basis, SIMULATED};
+use crate::output::{CommandError, Table, bytes, count, paragraph, table};
+use crate::plan::report::{self, heading, in_seconds, short_time};
 use crate::plan::verdict::TIGHT;
 
 /// The width of a standard terminal. A wider table is split into several.
@@ -31,12 +34,84 @@ const FIELDS: [&str; 7] = [
     "exceeded_limit",
 ];
 
-/// The rule by which combinations are recommended, as words for the legend.
-pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {
-    match sweep.rows.setting {
-        Setting::LeaseInterval => "the shortest lease interval that is not tight",
-        _ => "not tight",
+/// The values of a combination, as if they were given on the command line.
+pub(crate) fn to_flags(point: &[(Setting, sweep::Value)]) -> Settings {
+    let mut flags = Settings::default();
+    for (setting, value) in point {
+        let value = match *value {
+            sweep::Value::Time(time) => json!(format!("{}us", time.micros())),
+            sweep::Value::Count(count) => json!(count),
+        };
+        flags.set(setting.name(), value, Origin::Flag);
     }
+    flags
+}
+
+/// The settings that have the same value in all combinations, which are the only ones that a report
+/// lists. `basis` has the largest of the swept sizes.
+pub(crate) fn fixed_settings(
+    basis: &Basis,
+    sweep: &Sweep,
+) -> Result<Vec<&'static str>, CommandError> {
+    let is_swept = |name| sweep.axes().any(|axis| axis.setting.name() == name);
+    // Some defaults follow a swept setting. For example, a short lease interval also shortens the
+    // detection and the election.
+    let has_short_leases = is_swept("lease-interval")
+        && sweep.rows.values.first() < Some(&sweep::Value::Time(SHORT_LEASE));
+    let mut fixed = SIMULATED.to_vec();
+    fixed.retain(|name| match *name {
+        "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
+        "detection" | "election" if has_short_leases => false,
+        "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
+        name => !is_swept(name),
+    });
+    // Other defaults follow the number of nodes, such as the number of replicas.
+    if let Some(axis) = sweep.axes().find(|axis| axis.setting == Setting::Nodes)
+        && let Some(fewest) = axis.values.first()
+    {
+        let largest = basis.with(&Settings::default())?;
+        let smallest = basis.with(&to_flags(&[(axis.setting, *fewest)]))?;
+        fixed.retain(|name| largest.values(&[name]).eq(smallest.values(&[name])));
+    }
+    Ok(fixed)
+}
+
+/// The size of the cluster, in one sentence. `trial` has the largest of the swept sizes.
+pub(crate) fn describe_cluster(trial: &Trial, sweep: &Sweep) -> String {
+    if sweep.axes().any(|axis| axis.setting.is_count()) {
+        paragraph(&format!(
+            "The largest cluster has {}.",
+            report::describe_size(trial)
+        ))
+    } else {
+        report::describe_cluster(trial)
+    }
+}
+
+/// The words for one value of a setting in a sentence.
+pub(crate) const fn noun(setting: Setting) -> &'static str {
+    match setting {
+        Setting::Nodes => "number of nodes",
+        Setting::Tables => "number of tables",
+        _ => setting.name(),
+    }
+}
+
+/// A swept value in a table or a label: `2.9s` or `1,000`.
+pub(crate) fn value_text(value: sweep::Value) -> String {
+    match value {
+        sweep::Value::Time(time) => short_time(time),
+        sweep::Value::Count(number) => count(number),
+    }
+}
+
+/// The rule by which combinations are recommended, as words for the legend.
+pub(crate) fn recommendation(sweep: &Sweep) -> String {
+    let subject = match sweep.rows.setting {
+        Setting::LeaseInterval => "the shortest lease interval",
+        _ => "each setting",
+    };
+    format!("{subject} that is not tight, exceeds no limit, and recovers from the crash of a node")
 }
 
 /// The different reasons why cells are invalid.
@@ -53,7 +128,7 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
     let Some(columns) = &sweep.columns else {
         let rows: Vec<_> = sweep.rows.values.iter().zip(cells).collect();
         let table = Table::of(&rows)
-            .left(sweep.rows.setting.name(), |(value, _)| short_time(**value))
+            .left(sweep.rows.setting.name(), |(value, _)| value_text(**value))
             .right("margin, s", |(_, cell)| margin(cell))
             .right("longest outage, s", |(_, cell)| outage(cell))
             .right("stored in the next day", |(_, cell)| stored(cell))
@@ -62,9 +137,10 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
         return table.text() + SHORT_LEGEND;
     };
     format!(
-        "The margin of a renewal in seconds, with a column for each {}:\n{}{SHORT_LEGEND}",
-        columns.setting.name(),
-        grid(sweep, cells, &margin)
+        "The margin of a renewal in seconds, with a column for each {}:\n{}{SHORT_LEGEND}{}",
+        noun(columns.setting),
+        grid(sweep, cells, &margin_and_limit),
+        limit_legend(cells)
     )
 }
 
@@ -72,14 +148,14 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
 pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
     let section = |title: &str, value: &dyn Fn(&Cell) -> String| {
         let columns = sweep.columns.as_ref().map_or(String::new(), |axis| {
-            format!("Each column is for one value of {}.\n", axis.setting.name())
+            format!("Each column is for one {}.\n", noun(axis.setting))
         });
         let grid = grid(sweep, cells, value);
         format!("\n{}{columns}\n{grid}", heading(title))
     };
     let mut text = section(
         "Margin of a renewal before its delivery to the holder, in seconds",
-        &margin,
+        &margin_and_limit,
     );
     text += &legend(sweep, cells);
     text += &section(
@@ -100,16 +176,35 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
 /// Explains the marks in the tables.
 fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
     let mut text = format!(
-        "\n* is recommended: it is {}.\n\
-         ! is tight: {TIGHT}.\n\
+        "\n{}! is tight: {TIGHT}.\n\
          ? may lapse: the slowest writes and messages leave no time to spare.\n\
          \"lapses\" means that leases expire because their renewal comes too late.\n",
-        recommendation(sweep)
+        paragraph(&format!("* is recommended: {}.", recommendation(sweep)))
     );
+    text += limit_legend(cells);
     for error in errors(cells) {
         text.push_str(&paragraph(&format!("- is invalid: {error}.")));
     }
     text
+}
+
+/// Explains the mark of [`margin_and_limit`]. Empty if no cell has that mark.
+fn limit_legend(cells: &[Cell]) -> &'static str {
+    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
+        "# exceeds a limit within a year, so it is not recommended.\n"
+    } else {
+        ""
+    }
+}
+
+/// The margin in a table that has no column for the exceeded limits.
+fn margin_and_limit(cell: &Cell) -> String {
+    let mark = if cell.exceeded_limit.is_some() {
+        "#"
+    } else {
+        ""
+    };
+    format!("{mark}{}", margin(cell))
 }
 
 fn margin(cell: &Cell) -> String {
@@ -160,7 +255,7 @@ fn marked(cell: &Cell, value: String) -> String {
 fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> String {
     let names = match &sweep.columns {
         None => vec![String::new()],
-        Some(axis) => axis.values.iter().map(|value| short_time(*value)).collect(),
+        Some(axis) => axis.values.iter().map(|value| value_text(*value)).collect(),
     };
     let tables = |columns: usize| {
         let tables = names.chunks(columns).enumerate().map(|(part, names)| {
@@ -171,7 +266,7 @@ fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> Strin
             let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
             let rows = rows.map(|(name, row)| {
                 let values = row.iter().skip(part * columns).take(columns).map(value);
-                [short_time(*name)].into_iter().chain(values).collect()
+                [value_text(*name)].into_iter().chain(values).collect()
             });
             table(&header, rows)
         });
@@ -191,13 +286,14 @@ pub(crate) fn to_json(settings: Value, cells: &[Cell]) -> Value {
 fn cell_to_json(cell: &Cell) -> Value {
     let mut object = json!(cell);
     for (setting, value) in &cell.point {
-        object[field_name(*setting)] = json!(value.micros());
+        object[field_name(*setting)] = json!(value.number());
     }
     object
 }
 
 fn field_name(setting: Setting) -> String {
-    format!("{}_us", setting.name().replace('-', "_"))
+    let unit = if setting.is_count() { "" } else { "_us" };
+    format!("{}{unit}", setting.name().replace('-', "_"))
 }
 
 /// The sweep as CSV, with a line for each combination. Nothing is quoted, because no value contains

@@ -17,8 +17,9 @@ use leasehold_sim::plan::trial::Trial;
 use crate::basis::Basis;
 use crate::output::{bytes, count, counted, paragraph};
 use crate::plan::report::{
-    MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent, short_time,
+    MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent,
 };
+use crate::plan::sweep::{noun, value_text};
 use crate::stored_text::describe_storage;
 
 /// Why a margin is [tight](Verdict::Tight).
@@ -470,6 +471,15 @@ fn severity_of(crossing: &Crossing) -> Severity {
     }
 }
 
+/// Names a limit that is exceeded within the forecast, and says when.
+pub(crate) fn describe_exceeded(crossing: &Crossing) -> String {
+    let limit = describe_limit(crossing);
+    match crossing.after_days {
+        None | Some(0.0) => format!("the {limit}, already"),
+        Some(days) => format!("the {limit}, after {}", days_text(days)),
+    }
+}
+
 /// The name of a limit, with its value.
 fn describe_limit(crossing: &Crossing) -> String {
     let size = bytes(crossing.limit as f64);
@@ -633,23 +643,34 @@ fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String)
     })
 }
 
-/// A sentence that names the shortest swept lease interval that has enough time to spare at every
-/// value of the other swept setting. `None` if the lease interval is not swept.
+/// A sentence that names the shortest swept lease interval that is safe and within the limits at
+/// every value of the other swept setting. `None` if the lease interval is not swept.
 fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
     if sweep.rows.setting != Setting::LeaseInterval {
         return None;
     }
     let scope = sweep.columns.as_ref().map_or(String::new(), |axis| {
-        format!(" at every {} that was tried", axis.setting.name())
+        format!(" at every {} that was tried", noun(axis.setting))
     });
-    let mut rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
-    let safe_row = rows.find(|(_, row)| row.iter().all(|cell| cell.verdict == Some(Verdict::Safe)));
-    Some(match safe_row {
-        Some((interval, _)) => format!(
-            "Of these lease intervals, {} is the shortest with enough time to spare{scope}.",
-            short_time(*interval)
+    let shortest = |is_good: fn(&Cell) -> bool| {
+        let mut rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
+        let (interval, _) = rows.find(|(_, row)| row.iter().all(is_good))?;
+        Some(*interval)
+    };
+    let within_limits = shortest(Cell::is_safe_within_limits);
+    let condition = if within_limits == shortest(|cell| cell.verdict == Some(Verdict::Safe)) {
+        ""
+    } else {
+        " and no exceeded limit"
+    };
+    Some(match within_limits {
+        Some(interval) => format!(
+            "Of these lease intervals, {} is the shortest with enough time to spare{condition}{scope}.",
+            value_text(interval)
         ),
-        None => format!("None of these lease intervals has enough time to spare{scope}."),
+        None => {
+            format!("None of these lease intervals has enough time to spare{condition}{scope}.")
+        }
     })
 }
 

@@ -6,7 +6,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use leasehold_format::model::time::{DurationExt, MAX_LEASE_INTERVAL, SignedDuration, as_micros};
+use leasehold_format::model::time::{
+    DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, SignedDuration, as_micros,
+};
 use serde::Serialize;
 
 use crate::SimulationError;
@@ -18,8 +20,8 @@ use crate::plan::trial::Trial;
 const DEFAULT_STEPS: u32 = 8;
 const MAX_STEPS: u32 = 32;
 
-/// The largest value that a sweep accepts for any setting.
-const MAX_VALUE: Duration = MAX_LEASE_INTERVAL;
+/// The longest time that a sweep accepts for any setting.
+const MAX_TIME: Duration = MAX_LEASE_INTERVAL;
 
 /// A setting that a sweep can change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,15 +36,21 @@ pub enum Setting {
     NetworkDelay,
     /// How long a node must be silent before it is considered down.
     Detection,
+    /// The number of nodes.
+    Nodes,
+    /// The number of tables.
+    Tables,
 }
 
 impl Setting {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 7] = [
         Self::LeaseInterval,
         Self::MaxSkew,
         Self::StoreLatency,
         Self::NetworkDelay,
         Self::Detection,
+        Self::Nodes,
+        Self::Tables,
     ];
 
     /// The name of the setting in `--sweep`, such as `max-skew`. The flag that gives the setting a
@@ -54,18 +62,71 @@ impl Setting {
             Self::StoreLatency => "store-latency",
             Self::NetworkDelay => "network-delay",
             Self::Detection => "detection",
+            Self::Nodes => "nodes",
+            Self::Tables => "tables",
         }
     }
 
-    /// Formats a time as a value for this setting's command-line flag. The store latency and the
-    /// network delay keep their microseconds, and the other settings are rounded up to
-    /// milliseconds.
-    pub fn flag_value(self, time: Duration) -> String {
+    /// Whether the setting is a number that gives the size of the cluster, and not a time.
+    pub const fn is_count(self) -> bool {
+        matches!(self, Self::Nodes | Self::Tables)
+    }
+
+    /// The smallest difference between two [numbers](Value::number) of this setting.
+    fn resolution(self) -> u64 {
         match self {
-            Self::StoreLatency | Self::NetworkDelay => format!("{}us", time.micros()),
-            Self::LeaseInterval | Self::MaxSkew | Self::Detection => {
-                format!("{}ms", time.ceil_millis().millis())
+            Self::LeaseInterval | Self::MaxSkew | Self::Detection => MILLISECOND.micros(),
+            Self::StoreLatency | Self::NetworkDelay | Self::Nodes | Self::Tables => 1,
+        }
+    }
+
+    /// Parses one end of a range as a [number](Value::number), rounded up to the resolution.
+    fn parse_number(self, text: &str) -> Result<u64, String> {
+        if self.is_count() {
+            let count = text.parse::<u32>().ok().filter(|count| *count > 0);
+            return count.map(u64::from).ok_or_else(|| {
+                format!(
+                    "`{text}` is not a whole number from 1: write, for example, {}=3..100",
+                    self.name()
+                )
+            });
+        }
+        match humantime::parse_duration(text) {
+            Ok(time) if time <= MAX_TIME && time.micros() > 0 => {
+                Ok(time.micros().next_multiple_of(self.resolution()))
             }
+            _ => Err(format!(
+                "`{text}` is not a time above 0 and up to 2m: write, for example, {}=2s..30s",
+                self.name()
+            )),
+        }
+    }
+
+    /// The value that has this [number](Value::number).
+    fn value(self, number: u64) -> Value {
+        if self.is_count() {
+            Value::Count(number)
+        } else {
+            Value::Time(Duration::from_micros(number))
+        }
+    }
+}
+
+/// One value of a swept setting.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Value {
+    /// The value of a setting such as `lease-interval`.
+    Time(Duration),
+    /// A number of nodes or of tables.
+    Count(u64),
+}
+
+impl Value {
+    /// The count, or the time in microseconds.
+    pub fn number(self) -> u64 {
+        match self {
+            Self::Time(time) => time.micros(),
+            Self::Count(count) => count,
         }
     }
 }
@@ -76,11 +137,11 @@ pub struct Axis {
     /// The setting that changes along this axis.
     pub setting: Setting,
     /// The values to try, in ascending order. There are at least two.
-    pub values: Vec<Duration>,
+    pub values: Vec<Value>,
 }
 
 /// Parses `NAME=FROM..TO[:STEPS]`. The values grow from FROM to TO by a constant factor, and those
-/// in between are rounded to two significant digits.
+/// in between are rounded to two significant digits, or to more if they would otherwise be equal.
 impl FromStr for Axis {
     type Err = String;
 
@@ -112,29 +173,43 @@ impl FromStr for Axis {
                 ));
             }
         };
-        let time = |text| {
-            humantime::parse_duration(text)
-                .map(Duration::floor_micros)
-                .map_err(|_| malformed())
-        };
         let (from, to) = range.split_once("..").ok_or_else(malformed)?;
-        let (from, to) = (time(from)?, time(to)?);
-        if from.is_zero() || from >= to || to > MAX_VALUE {
+        let from = setting.parse_number(from)?;
+        let to = setting.parse_number(to)?;
+        if from >= to {
             return Err(format!(
-                "{name}: the range must ascend, start above 0 and end at 2m or less"
+                "{name}: the range must ascend, so write the smaller value first"
             ));
         }
-        let inner = (1..steps - 1).map(|step| {
-            let value = from.micros() as f64
-                * (to.micros() as f64 / from.micros() as f64)
-                    .powf(f64::from(step) / f64::from(steps - 1));
-            let unit = 10_u64.pow((value as u64).max(1).ilog10().saturating_sub(1));
-            Duration::from_micros((value / unit as f64).round() as u64 * unit).clamp(from, to)
-        });
-        let mut values: Vec<_> = [from].into_iter().chain(inner).chain([to]).collect();
-        values.dedup();
-        Ok(Self { setting, values })
+        let numbers = geometric_series(from, to, steps, setting.resolution());
+        let values = numbers.into_iter().map(|number| setting.value(number));
+        Ok(Self {
+            setting,
+            values: values.collect(),
+        })
     }
+}
+
+/// Returns `steps` different numbers that grow from `from` to `to` by about a constant factor. They
+/// are multiples of `resolution`, so a narrow range can give fewer.
+fn geometric_series(from: u64, to: u64, steps: u32, resolution: u64) -> Vec<u64> {
+    let factor = to as f64 / from as f64;
+    let mut numbers = Vec::new();
+    for digits in 2..=to.ilog10() + 2 {
+        numbers = vec![from];
+        for step in 1..steps - 1 {
+            let exact = from as f64 * factor.powf(f64::from(step) / f64::from(steps - 1));
+            let dropped_digits = ((exact as u64).ilog10() + 1).saturating_sub(digits);
+            let unit = 10_u64.pow(dropped_digits).max(resolution);
+            numbers.push(((exact / unit as f64).round() as u64 * unit).clamp(from, to));
+        }
+        numbers.push(to);
+        numbers.dedup();
+        if numbers.len() == steps as usize {
+            break;
+        }
+    }
+    numbers
 }
 
 /// The parsed value of `--sweep`: the settings that change along the rows and the columns of the
@@ -169,9 +244,14 @@ impl FromStr for Sweep {
 }
 
 /// One combination of values in a sweep: each swept setting with its value.
-pub type Point = Vec<(Setting, Duration)>;
+pub type Point = Vec<(Setting, Value)>;
 
 impl Sweep {
+    /// The axis of the rows, and then that of the columns if there is one.
+    pub fn axes(&self) -> impl Iterator<Item = &Axis> {
+        [&self.rows].into_iter().chain(&self.columns)
+    }
+
     /// The number of columns of the printed table, which is 1 if only one setting is swept.
     pub fn width(&self) -> usize {
         self.columns.as_ref().map_or(1, |axis| axis.values.len())
@@ -198,9 +278,9 @@ impl Sweep {
     /// Sets `is_recommended` on the cells that are good choices. `cells` must be in the order of
     /// [`points`](Self::points).
     ///
-    /// If the lease interval is swept, each column recommends its shortest interval with the
-    /// verdict [`Safe`](Verdict::Safe), because that one has the shortest outages. Otherwise all
-    /// safe cells are recommended.
+    /// If the lease interval is swept, each column recommends its shortest interval that is
+    /// [suitable](Cell::is_suitable), because that one has the shortest outages. Otherwise all
+    /// suitable cells are recommended.
     pub fn recommend(&self, cells: &mut [Cell]) {
         let per_column = if self.rows.setting == Setting::LeaseInterval {
             1
@@ -209,10 +289,7 @@ impl Sweep {
         };
         for column in 0..self.width() {
             let cells = cells.iter_mut().skip(column).step_by(self.width());
-            for cell in cells
-                .filter(|cell| cell.verdict == Some(Verdict::Safe))
-                .take(per_column)
-            {
+            for cell in cells.filter(|cell| cell.is_suitable()).take(per_column) {
                 cell.is_recommended = true;
             }
         }
@@ -300,6 +377,20 @@ impl Cell {
         self.verdict.is_some_and(Verdict::is_in_time)
     }
 
+    /// Whether the verdict is [`Safe`](Verdict::Safe), the format can store the leases, and no
+    /// limit is exceeded within the forecast.
+    pub fn is_safe_within_limits(&self) -> bool {
+        self.verdict == Some(Verdict::Safe)
+            && self.bytes_per_day.is_some()
+            && self.exceeded_limit.is_none()
+    }
+
+    /// Whether the settings may be recommended: they are [safe and within the
+    /// limits](Self::is_safe_within_limits), and the cluster recovers from the crash of a node.
+    pub fn is_suitable(&self) -> bool {
+        self.is_safe_within_limits() && self.node_outage.is_some()
+    }
+
     /// Creates a cell without figures, for values that are not valid settings. `error` says why.
     pub fn invalid(point: &Point, error: String) -> Self {
         Self {
@@ -331,12 +422,33 @@ mod tests {
             .unwrap();
         assert_eq!(
             sweep.rows.values,
-            [20, 29, 43, 64, 94, 140, 200, 300].map(|tenths| Duration::from_millis(tenths * 100))
+            [20, 29, 43, 64, 94, 140, 200, 300]
+                .map(|tenths| Value::Time(Duration::from_millis(tenths * 100)))
         );
         assert_eq!(
             sweep.columns.unwrap().values,
-            [1, 10, 100, 1_000].map(Duration::from_millis)
+            [1, 10, 100, 1_000]
+                .map(Duration::from_millis)
+                .map(Value::Time)
         );
+    }
+
+    #[test]
+    fn close_values_get_more_digits_but_stay_valid_for_their_setting() {
+        for (text, expected) in [
+            (
+                "detection=1s..1030ms:4",
+                &[1_000_000, 1_010_000, 1_020_000, 1_030_000][..],
+            ),
+            ("max-skew=500us..3ms", &[1_000, 2_000, 3_000]),
+            ("nodes=1..4", &[1, 2, 3, 4]),
+            ("tables=1000..1003:4", &[1_000, 1_001, 1_002, 1_003]),
+            ("tables=10..10000:3", &[10, 320, 10_000]),
+        ] {
+            let axis: Axis = text.parse().unwrap();
+            let numbers: Vec<_> = axis.values.into_iter().map(Value::number).collect();
+            assert_eq!(numbers, expected, "{text}");
+        }
     }
 
     #[test]
@@ -355,6 +467,12 @@ mod tests {
         for range in ranges {
             assert!(
                 format!("max-skew={range}").parse::<Sweep>().is_err(),
+                "{range}"
+            );
+        }
+        for range in ["0..3", "3..3", "1s..2s", "1.5..3", "1..99999999999"] {
+            assert!(
+                format!("nodes={range}").parse::<Sweep>().is_err(),
                 "{range}"
             );
         }
