@@ -59,7 +59,7 @@ fn flags_vary_each_generated_workload() {
 
 #[test]
 fn varied_reference_keeps_its_saving_but_is_not_quoted_against_the_ticket() {
-    let flags = "--tables 40 --lease-interval 5s --snapshot-every 64 --model leasehold";
+    let flags = "--tables 40 --snapshot-every 64 --model leasehold";
     let report = stdout_of(".", 0, &format!("compare {flags}"));
     assert!(report.contains("compact is 37× smaller"), "{report}");
     for word in ["fitted", "ticket", "per day"] {
@@ -86,6 +86,40 @@ fn age_gives_the_size_that_a_run_of_that_age_stores() {
         let bytes = sizes(flags)["compact_bytes"].as_u64().unwrap();
         assert!(bytes.abs_diff(kilobytes * 1000) < 1000, "{flags}: {bytes}");
     }
+}
+
+#[test]
+fn title_gives_the_age_of_old_leases() {
+    let report = stdout_of(".", 0, "compare --steps --tables 2 --age 30d");
+    assert!(
+        report.contains("3 nodes, granted up to 30d ago\n"),
+        "{report}"
+    );
+}
+
+#[test]
+fn sweep_ends_with_the_result_of_its_tables() {
+    let report = stdout_of(".", 0, "compare --leases 1000,5000 --rounds 5");
+    let (_, end) = report.split_once("without a store.\n").unwrap();
+    let start = "In each batch, compact is 37× smaller than naive.\n\
+                 The smallest format is columnar.\nThe fastest to encode is ";
+    assert!(end.starts_with(start), "{report}");
+    assert!(end.contains("\nThe fastest to decode is "), "{report}");
+    assert!(!report.contains("month"), "{report}");
+}
+
+#[test]
+fn rounds_are_exact_and_add_the_99th_percentile() {
+    for (rounds, has_p99) in [(99, false), (100, true)] {
+        for flags in ["--tables 1", "--leases 25,50"] {
+            let report = stdout_of(".", 0, &format!("compare {flags} --rounds {rounds}"));
+            assert!(report.contains(&format!("of {rounds} rounds")), "{report}");
+            assert_eq!(report.contains("p99"), has_p99, "{report}");
+        }
+    }
+    let report = json_of(".", 0, "compare --tables 1 --rounds 400 --json");
+    assert_eq!(report["rounds"], 400);
+    assert_eq!(report["delta"]["renewals"][0]["rounds"], 400);
 }
 
 #[test]
@@ -133,13 +167,18 @@ fn setting_without_an_effect_is_named() {
         ),
         (
             "--leases 1",
-            "tick = '1s'",
-            "`tick` has no effect with --steps",
+            "snapshot-every = 8",
+            "`snapshot-every` has no effect with --steps",
         ),
         (
             "--leases 1 --changed 9",
             "",
             "--changed has no effect with --steps",
+        ),
+        (
+            "--leases 1 --rounds 9",
+            "",
+            "--rounds has no effect with --steps",
         ),
         ("--leases 1 --model ignite-3", "", "--model has no effect"),
     ] {

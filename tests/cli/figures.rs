@@ -88,7 +88,6 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     let elapsed = (status.time - first.time) as f64 / 1e3;
     let intervals = [
         86_400.0 / number(&sizes, "/summary/batches_per_day"),
-        86_400.0 / number(&compare, "/writes_per_day"),
         86_400.0 / number(&plan, "/storage/batches_per_day"),
         3_600.0 / number(&check, "/measures/batches"),
         elapsed / (status.renewals - first.renewals) as f64,
@@ -123,7 +122,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     assert_close(
         "bytes per day with bookkeeping",
         number(&sizes, "/summary/stored_bytes_per_day"),
-        &[compared, planned].map(|cost| number(cost, "/bytes_per_day")),
+        &[number(planned, "/bytes_per_day")],
     );
 }
 

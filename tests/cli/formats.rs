@@ -321,7 +321,7 @@ fn invalid_arguments_exit_with_code_2() {
         &["compare", "--workload", "run", "--tables", "3"],
         &["compare", "--nodes", "0"],
         &["compare", "--age", "99999y"],
-        &["compare", "--all", "--lease-interval", "0s"],
+        &["compare", "--rounds", "4"],
         &["compare", "--tables", "1000000", "--partitions", "1000"],
     ] {
         let (code, error) = failure_of(run(arguments, b""));
@@ -380,14 +380,6 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     ] {
         let entry = entry(&compared, format);
         assert_eq!(entry["bytes"], bytes);
-        // Bookkeeping adds about 100 bytes to a batch. Within a day, the age of a compact lease
-        // takes up to 2 more bytes.
-        let added = entry["bytes_per_day"].as_u64().unwrap() / 34_560 - bytes;
-        let for_ages = if format == "naive" { 0 } else { 50_000 };
-        assert!(
-            (for_ages * 9 / 10 + 80..for_ages + 130).contains(&added),
-            "{added}"
-        );
         for time in ["encode_us", "decode_us"] {
             for figure in ["min", "median"] {
                 assert!(entry[time][figure].is_f64());
@@ -399,11 +391,8 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);
     let compressed = entry(&compared, "compact-v2+zstd");
     assert!(compressed["bytes"].as_u64().unwrap() < 126_504);
-    let slower = compare(&["--tables", "2", "--lease-interval", "20s"], b"");
-    assert_eq!(
-        (&slower["leases"], &slower["writes_per_day"]),
-        (&50.into(), &8640.0.into())
-    );
+    // `plan` gives the bytes per day, for a cluster whose leases differ from the generated ones.
+    assert!(!compared.to_string().contains("per_day"));
 }
 
 #[test]
@@ -432,19 +421,15 @@ fn compare_and_run_agree_about_a_new_cluster() {
         assert!((0.95..1.05).contains(&ratio), "{compared} and {stored}");
     };
     let delta = &compared["delta"]["renewals"][0];
-    let per_day = |field: &str| {
-        let [bytes, batches, batches_per_day] =
-            [field, "rows", "batches_per_day"].map(|name| stored[name].as_f64().unwrap());
-        Value::from(bytes / batches * batches_per_day)
+    let per_batch = |field: &str| {
+        let [bytes, batches] = [field, "rows"].map(|name| stored[name].as_f64().unwrap());
+        Value::from(bytes / batches)
     };
-    let [total, bookkeeping] = [
-        &delta["bytes_per_day"],
-        &compared["delta"]["bookkeeping_bytes_per_day"],
-    ]
-    .map(|bytes| bytes.as_u64().unwrap());
-    is_close(&(total - bookkeeping).into(), &per_day("record_bytes"));
-    let naive = entry(&compared, "naive");
-    is_close(&naive["bytes_per_day"], &stored["naive_bytes_per_day"]);
+    is_close(&delta["mean_renewal_bytes"], &per_batch("record_bytes"));
+    is_close(
+        &entry(&compared, "naive")["bytes"],
+        &per_batch("naive_bytes"),
+    );
 }
 
 #[test]

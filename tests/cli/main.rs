@@ -16,6 +16,7 @@ mod byte_order_mark;
 mod check;
 mod check_page;
 mod colours;
+mod compare_baseline;
 mod compare_flags;
 mod config_file;
 mod continued_scenario;

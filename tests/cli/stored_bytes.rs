@@ -168,7 +168,7 @@ impl Cluster {
         number(&self.sizes(data, "20m"), "stored_bytes_per_day")
     }
 
-    /// Compares an entry in the formats of `plan` or `compare` with the run `other`.
+    /// Compares an entry in the formats of `plan` with the run `other`.
     fn assert_other_format_agrees(&self, name: &str, formats: &Value) {
         let figure = number(whole(formats, self.other_format), "bytes_per_day");
         self.assert_agrees(name, figure, self.stored_per_day("other"));
@@ -190,7 +190,7 @@ fn number(object: &Value, field: &str) -> f64 {
     object[field].as_f64().expect(field)
 }
 
-/// The entry of `plan` or `compare` for whole batches of a format.
+/// The entry of `plan` for whole batches of a format.
 fn whole<'a>(formats: &'a Value, format: &str) -> &'a Value {
     let format = format.replace("compact", "compact-v1");
     let mut formats = formats.as_array().unwrap().iter();
@@ -212,13 +212,6 @@ fn check_cluster_without_growth(seed: u64) -> Cluster {
     let per_day = cluster.stored_per_day("chosen");
     cluster.assert_agrees("sweep", cluster.swept_bytes_per_day(), per_day);
 
-    let compare = cluster.json("compare --data young --changed 0");
-    let compared = match cluster.layout {
-        "delta" => &compare["delta"]["renewals"][0],
-        _ => whole(&compare["formats"], cluster.format),
-    };
-    cluster.assert_agrees("compare", number(compared, "bytes_per_day"), per_day);
-    cluster.assert_other_format_agrees("other format of compare", &compare["formats"]);
     cluster.assert_estimate_agrees("2h");
 
     let mut whole_runs = vec![("other", cluster.other_format)];

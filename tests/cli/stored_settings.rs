@@ -70,7 +70,7 @@ fn every_answer_shows_the_stored_settings() {
     run(path, &format!("{UNUSUAL} --for 1m"));
     stdout_of(path, 0, "backup --data d saved");
     stdout_of(path, 0, "restore saved --data restored");
-    for command in ["check --seeds 1 --all", "plan", "compare --all"] {
+    for command in ["check --seeds 1 --all", "plan"] {
         let answer = stdout_of(path, 0, &format!("{command} --data restored"));
         let (_, rest) = answer.split_once("Settings (* means assumed)").unwrap();
         let settings = rest.split("\n\n").next().unwrap();
@@ -80,7 +80,6 @@ fn every_answer_shows_the_stored_settings() {
         );
         assert!(settings.lines().all(|line| line.len() <= 80), "{settings}");
     }
-    assert!(stdout_of(path, 0, "compare --tables 1 --all").contains("lease-interval 5s*"));
     let crash = json_of(path, 0, "check --data d --do crash-node+node2 --json");
     // The rest of the lease and the skew, but not the wait of a new term.
     assert!(
@@ -292,12 +291,7 @@ fn one_file_serves_all_commands() {
                 [timings]\nlease-interval = '10s'";
     fs::write(path.join("my.toml"), file).unwrap();
     stdout_of(path, 0, "run my.toml");
-    for command in [
-        "check --all",
-        "check --all --config",
-        "plan --config",
-        "compare --all --config",
-    ] {
+    for command in ["check --all", "check --all --config", "plan --config"] {
         let answer = stdout_of(path, 0, &format!("{command} my.toml"));
         assert!(answer.contains("lease-interval 10s"), "{answer}");
     }

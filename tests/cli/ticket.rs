@@ -68,7 +68,7 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
 fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
     for flags in [
         "--tables 3 --all",
-        "--workload restart-storm --lease-interval 20s --all",
+        "--workload restart-storm --snapshot-every 8 --all",
         "--zones 2 --tables 1 --all",
     ] {
         let report = stdout_of(".", 0, &format!("compare {flags}"));
@@ -77,7 +77,7 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
             !report.contains("Java") && report.contains("columnar+zstd"),
             "{report}"
         );
-        assert!(report.contains("per day"), "{report}");
+        assert!(report.contains("per lease"), "{report}");
         // The number of rounds decides whether there are columns for the 99th percentile.
         let columns = report.lines().rfind(|line| line.starts_with("format "));
         let times = columns.unwrap().split_whitespace().count() - 1;
@@ -429,8 +429,6 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
         assert!(csv.contains("\n100,naive,17704,"), "{csv}");
         let compared = json_of(folder.path(), 0, &format!("compare {source} --json"));
         assert_eq!(compared["naive_bytes"], 17_704);
-        assert_eq!(compared["writes_per_day"], 86_400.0 / 4.0);
-        assert_eq!(compared["settings"]["assumed"], json!([]));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::command::{leasehold, stdout_of};
 use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --for 1s --listen 127.0.0.1:0 --tables 1";
@@ -80,16 +80,16 @@ fn each_command_accepts_the_timings_that_it_proposes() {
 }
 
 #[test]
-fn compare_takes_any_lease_interval() {
+fn compare_ignores_any_timings() {
     let folder = folder();
     let path = folder.path();
     let file = "lease-interval = '200ms'\nmax-skew = '1h'\ndetection = '1d'";
     fs::write(path.join("my.toml"), file).unwrap();
-    let command = "compare --tables 1 --partitions 1 --all";
-    let report = json_of(path, 0, &format!("{command} --config my.toml --json"));
-    assert_eq!(report["settings"]["values"]["lease-interval"], "200ms");
-    stdout_of(path, 0, &format!("{command} --lease-interval 1ms"));
-    stdout_of(path, 2, &format!("{command} --lease-interval 0s"));
+    stdout_of(
+        path,
+        0,
+        "compare --tables 1 --partitions 1 --all --config my.toml",
+    );
 }
 
 #[test]

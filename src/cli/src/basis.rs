@@ -232,11 +232,6 @@ impl Basis {
         names.iter().any(|name| self.settings.is_assumed(name))
     }
 
-    /// The settings as in [`to_last_section`](Self::to_last_section), followed by an empty line.
-    pub(crate) fn to_text(&self, names: &[&str]) -> String {
-        self.to_last_section(names) + "\n"
-    }
-
     /// The last section of a report: the values of the settings in `names`, with `*` on the assumed
     /// ones, and the notes on them.
     pub(crate) fn to_last_section(&self, names: &[&str]) -> String {

@@ -29,6 +29,7 @@ const MEASURING_TIME: Duration = Duration::from_secs(3);
 const SAMPLE_BUDGET: Budget = Budget {
     time: Duration::from_millis(3),
     heap_bytes: 128 << 20,
+    rounds: None,
 };
 
 type Encoder<'a> = Box<dyn FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a>;
@@ -216,13 +217,19 @@ struct CheckedCodec<'a> {
 
 impl CodecTimes {
     /// Checks that each codec returns the leases unchanged, and measures those that do. The others
-    /// get an error as their result.
+    /// get an error as their result. Without a number of `rounds`, it measures for about 3 s.
     pub fn measure(
         batch: &LeaseBatch,
         codecs: Vec<Codec<'_>>,
+        rounds: Option<u32>,
         on_progress: OnProgress<'_>,
     ) -> Self {
-        Self::measure_within(batch, codecs, Budget::of(MEASURING_TIME), on_progress)
+        Self::measure_within(
+            batch,
+            codecs,
+            Budget::of(MEASURING_TIME, rounds),
+            on_progress,
+        )
     }
 
     /// Measures as [`measure`](Self::measure) does, but with few rounds, for a process that has

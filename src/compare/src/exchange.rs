@@ -89,6 +89,7 @@ pub enum ExchangeError {
 /// Measures the packets in which a driver sends each node all its leases.
 pub fn compare_leases(
     batch: &LeaseBatch,
+    rounds: Option<u32>,
     on_progress: OnProgress<'_>,
 ) -> Result<ExchangeTimes, ExchangeError> {
     let mut by_holder = BTreeMap::<_, Vec<_>>::new();
@@ -138,11 +139,14 @@ pub fn compare_leases(
             _ => None,
         }
     };
-    compare(batch.len(), &write, &read, on_progress)
+    compare(batch.len(), &write, &read, rounds, on_progress)
 }
 
 /// Measures the chunks in which `replay` sends generated requests.
-pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<ExchangeTimes, ExchangeError> {
+pub fn compare_requests(
+    rounds: Option<u32>,
+    on_progress: OnProgress<'_>,
+) -> Result<ExchangeTimes, ExchangeError> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let ranks = Zipf::new(KEYS, ZIPF_EXPONENT)?;
     let request = |_| {
@@ -181,7 +185,7 @@ pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<ExchangeTimes, Ex
         Ok(chunks)
     };
     let read = |_, bytes: &[u8]| Some(Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0.len());
-    compare(REQUESTS, &write, &read, on_progress)
+    compare(REQUESTS, &write, &read, rounds, on_progress)
 }
 
 /// Measures each encoding on `rows` leases or requests. `write` encodes all of them as messages.
@@ -191,6 +195,7 @@ fn compare(
     rows: usize,
     write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,
     read: &dyn Fn(usize, &[u8]) -> Option<usize>,
+    rounds: Option<u32>,
     on_progress: OnProgress<'_>,
 ) -> Result<ExchangeTimes, ExchangeError> {
     let newest = SUPPORTED_VERSIONS.max;
@@ -231,8 +236,12 @@ fn compare(
         .map(|(_, _, wire_bytes)| *wire_bytes)
         .max()
         .unwrap_or(0);
-    let (mut next, rounds) =
-        measure_in_order(tasks, largest, Budget::of(MAX_MEASURING_TIME), on_progress);
+    let (mut next, rounds) = measure_in_order(
+        tasks,
+        largest,
+        Budget::of(MAX_MEASURING_TIME, rounds),
+        on_progress,
+    );
     let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
         encoding,
         raw_bytes,

@@ -55,6 +55,7 @@ impl DeltaSeries {
         batch: &LeaseBatch,
         changed: usize,
         deltas: u32,
+        rounds: Option<u32>,
         on_progress: OnProgress<'_>,
     ) -> Result<Self, SeriesError> {
         let snapshot = codec::encode(Format::Columnar, batch)?;
@@ -77,8 +78,12 @@ impl DeltaSeries {
                     task(|| delta_log.make_delta(batch.clone(), changed)),
                     task(|| delta_log.apply(frame)),
                 ];
-                let (mut next, rounds) =
-                    measure_in_order(tasks, frame.len(), Budget::of(MAX_SERIES_TIME), on_progress);
+                let (mut next, rounds) = measure_in_order(
+                    tasks,
+                    frame.len(),
+                    Budget::of(MAX_SERIES_TIME, rounds),
+                    on_progress,
+                );
                 (next(), next(), rounds)
             }
             None => Default::default(),

@@ -39,6 +39,7 @@ pub struct UnreadableSample {
 /// encoding.
 pub fn compare(
     sample: SketchSample,
+    rounds: Option<u32>,
     on_progress: OnProgress<'_>,
 ) -> Result<[Entry; 2], UnreadableSample> {
     let snapshot = sample.collect();
@@ -53,8 +54,12 @@ pub fn compare(
         tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
     }
     let json_bytes = transfers[0].write();
-    let (mut next, rounds) =
-        measure_in_order(tasks, json_bytes, Budget::of(MAX_SAMPLE_TIME), on_progress);
+    let (mut next, rounds) = measure_in_order(
+        tasks,
+        json_bytes,
+        Budget::of(MAX_SAMPLE_TIME, rounds),
+        on_progress,
+    );
     Ok(transfers.map(|transfer| {
         let bytes = transfer.write();
         Entry {

@@ -118,6 +118,9 @@ pub struct Subject {
     description: String,
     batch: LeaseBatch,
     is_reference: bool,
+    /// The age of the oldest leases, if a generator has made the batch with other parameters than
+    /// those of a named workload.
+    generated_age: Option<Duration>,
     aged: Option<AgedSizes>,
     assumed_starts: Option<AssumedStarts>,
     gaps: Option<Gaps>,
@@ -176,6 +179,7 @@ impl Subject {
             .generate()
             .map_err(|error| SubjectError(format!("{name}: {error}")))?;
         Ok(Self {
+            generated_age: Some(generator.age),
             aged,
             ..Self::new(name, batch)?
         })
@@ -289,6 +293,7 @@ impl Subject {
             gaps: Gaps::of(&batch),
             batch,
             is_reference: false,
+            generated_age: None,
             aged: None,
             assumed_starts: None,
             problem: None,
@@ -396,9 +401,12 @@ impl Subject {
             .map(|(node, _)| node.name)
             .collect();
         parts.push(counted(names.len() as u64, "node"));
-        parts.push(match profile.granted_within_ms {
-            0 => "granted at once".to_owned(),
-            time => format!(
+        // Generated leases can be old and yet have started together, which would hide their age.
+        let age = self.generated_age.filter(|age| !age.is_zero());
+        parts.push(match (age, profile.granted_within_ms) {
+            (Some(age), _) => format!("granted up to {} ago", short_duration(age)),
+            (None, 0) => "granted at once".to_owned(),
+            (None, time) => format!(
                 "granted within {}",
                 short_duration(Duration::from_secs(time.div_ceil(1_000)))
             ),

@@ -16,7 +16,10 @@ use serde::Serialize;
 use crate::page_faults;
 use crate::rounds::{RoundTime, Rounds};
 
-const MIN_ROUNDS: u32 = 5;
+/// Every measurement has at least this many rounds.
+pub const MIN_ROUNDS: u32 = 5;
+
+/// The most rounds of a measurement whose number of rounds is not given.
 const MAX_ROUNDS: u32 = 301;
 
 /// A shorter task is repeated within its round, so that reading the clock adds little to its time.
@@ -32,13 +35,16 @@ pub(crate) struct Budget {
     pub time: Duration,
     /// The address space in which buffers are reused; see [`retain_freed_memory`].
     pub heap_bytes: usize,
+    /// If this is set, exactly this many rounds are run, however long they take.
+    pub rounds: Option<u32>,
 }
 
 impl Budget {
     /// The budget of a process that does nothing but measure.
-    pub(crate) const fn of(time: Duration) -> Self {
+    pub(crate) const fn of(time: Duration, rounds: Option<u32>) -> Self {
         Self {
             time,
+            rounds,
             heap_bytes: MAX_HEAP_BYTES,
         }
     }
@@ -94,7 +100,7 @@ pub fn measure(
     budget: Duration,
     mut on_progress: impl FnMut(f64),
 ) -> Vec<Timing> {
-    let (timings, _) = measure_rounds(tasks, 0, Budget::of(budget), &mut on_progress);
+    let (timings, _) = measure_rounds(tasks, 0, Budget::of(budget, None), &mut on_progress);
     timings
 }
 
@@ -115,7 +121,9 @@ fn measure_rounds(
     let mut random = ChaCha8Rng::seed_from_u64(0);
     let mut round_times = Vec::new();
     let begin = now();
-    for round in 1..=MAX_ROUNDS {
+    let min_rounds = budget.rounds.unwrap_or(MIN_ROUNDS);
+    let max_rounds = budget.rounds.unwrap_or(MAX_ROUNDS);
+    for round in 1..=max_rounds {
         // A task finds the caches as the previous one left them, so the order changes. The first
         // task stays in place, so that none runs twice in a row.
         order.get_mut(1..).unwrap_or_default().shuffle(&mut random);
@@ -136,7 +144,7 @@ fn measure_rounds(
         });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
         let spent = begin.elapsed().div_duration_f64(budget.time);
-        let done = spent.min(share_of(MIN_ROUNDS)).max(share_of(MAX_ROUNDS));
+        let done = spent.min(share_of(min_rounds)).max(share_of(max_rounds));
         on_progress(done.min(1.0));
         if done >= 1.0 {
             break;
@@ -248,6 +256,15 @@ mod tests {
             [0, 5, 99, 100, 301].map(p99),
             [None, None, None, Some(99.0), Some(298.0)]
         );
+    }
+
+    #[test]
+    fn given_number_of_rounds_overrides_the_time() {
+        for (time, count) in [(Duration::ZERO, 400), (Duration::MAX, 7)] {
+            let budget = Budget::of(time, Some(count));
+            let (_, rounds) = measure_rounds(vec![task(|| ())], 0, budget, &mut |_| ());
+            assert_eq!(rounds.count, count as usize);
+        }
     }
 
     #[test]

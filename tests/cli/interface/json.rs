@@ -128,6 +128,10 @@ fn json_of_simulations_is_kept() {
     outputs.add("plan --json", &format!("{cluster} --tables-per-day 1000"));
     let sweep = format!("detection=1s..2s:2 {cluster}");
     outputs.add("plan --json --sweep", &sweep);
+    outputs.add(
+        "plan --json --sweep",
+        &format!("nodes=3..4:2,tables=1..2:2 {SLOW_STORE}"),
+    );
     let models = format!("ignite-3,leasehold {cluster} {SLOW_STORE}");
     outputs.add("plan --json --model", &models);
     outputs.names.assert_keeps_snapshot("json-simulations.txt");
@@ -137,6 +141,11 @@ fn json_of_simulations_is_kept() {
 fn json_of_measurements_is_kept() {
     let mut outputs = Outputs::new();
     outputs.add("compare --json", "--tables 1");
+    outputs.write_file("saved.json", include_str!("../../data/compare-0.3.0.json"));
+    outputs.add(
+        "compare --json --baseline",
+        "saved.json --tables 1 --rounds 5",
+    );
     outputs.add("compare --json --steps", "--tables 1");
     outputs.add("compare --json --exchange", "--tables 1");
     outputs.add("compare --json --leases", "25,50");

@@ -40,10 +40,9 @@ fn flag_of(key: &Key) -> Option<Flag> {
     let (value_name, commands): (_, &[_]) = match key.name {
         "tables" | "partitions" | "zones" | "zone-partitions" | "nodes" => ("N", COMMANDS),
         "replicas" => ("N", WITH_STORE),
-        "drivers" => ("N", &["run", "check", "plan", "compare"]),
+        "drivers" => ("N", &["run", "check", "plan"]),
         "model" => ("MODEL", COMMANDS),
-        "lease-interval" => ("DURATION", COMMANDS),
-        "max-skew" => ("DURATION", WITH_STORE),
+        "lease-interval" | "max-skew" => ("DURATION", WITH_STORE),
         "snapshot-every" => ("K", COMMANDS),
         "format" => ("FORMAT", WITH_STORE),
         "layout" => ("LAYOUT", WITH_STORE),

@@ -12,26 +12,34 @@ use leasehold_format::model::batch::LeaseBatch;
 use serde_json::{Value, json};
 
 use crate::formats::compare::times::{
-    micros_json, print_results, print_warnings, with_progress, with_rounds,
+    micros_json, percentiles_text, print_results, print_warnings, with_progress, with_rounds,
 };
 use crate::output::{CommandError, count, counted, print};
 
 /// Prints the short report of `--exchange`, which covers only client requests. Version 0 is the
 /// baseline, and other encodings are shown only if their compression saves bytes.
-pub(super) fn run_requests() -> Result<(), CommandError> {
-    let mut requests = with_progress(compare_requests)?;
+pub(super) fn run_requests(rounds: Option<u32>) -> Result<(), CommandError> {
+    let mut requests = with_progress(|on_progress| compare_requests(rounds, on_progress))?;
     requests.entries.retain(|entry| {
         entry.encoding.version == 0 || (entry.measured.bytes as u64) < entry.raw_bytes
     });
-    print(&text(&counted(REQUESTS as u64, "request"), &requests))?;
+    print(&text(
+        &counted(REQUESTS as u64, "request"),
+        &requests,
+        rounds,
+    ))?;
     print_warnings(&[requests.rounds], true)
 }
 
 /// Prints the comparison of the leases and of the requests, in all encodings.
-pub(super) fn run_all(batch: &LeaseBatch, json: bool) -> Result<(), CommandError> {
-    let requests = with_progress(compare_requests)?;
+pub(super) fn run_all(
+    batch: &LeaseBatch,
+    rounds: Option<u32>,
+    json: bool,
+) -> Result<(), CommandError> {
+    let requests = with_progress(|on_progress| compare_requests(rounds, on_progress))?;
     let title = counted(REQUESTS as u64, "request");
-    let leases = with_progress(|on_progress| compare_leases(batch, on_progress))?;
+    let leases = with_progress(|on_progress| compare_leases(batch, rounds, on_progress))?;
     if json {
         print_results(json!({
             "leases": to_json(batch.len(), &leases),
@@ -45,8 +53,8 @@ pub(super) fn run_all(batch: &LeaseBatch, json: bool) -> Result<(), CommandError
              and {} keys, in a Zipf distribution with the exponent {ZIPF_EXPONENT}.\n\
              Version 1 is not shown, because it encodes these rows as version 2 does.\n\
              The compression \"fast\" uses lz4, and \"high\" uses zstd, except on the same host.\n",
-            text(&counted(batch.len() as u64, "lease"), &leases),
-            text(&title, &requests),
+            text(&counted(batch.len() as u64, "lease"), &leases, rounds),
+            text(&title, &requests, rounds),
             count(KEYS as u64),
         ))?;
     }
@@ -81,13 +89,16 @@ fn to_json(rows: usize, times: &ExchangeTimes) -> Value {
     )
 }
 
-fn text(title: &str, times: &ExchangeTimes) -> String {
+fn text(title: &str, times: &ExchangeTimes, rounds: Option<u32>) -> String {
     let entries = times.entries.iter();
-    let rows = TableRow::against_first(entries.map(|entry| (name(entry.encoding), entry.measured)));
+    let measured: Vec<_> = entries
+        .map(|entry| (name(entry.encoding), entry.measured))
+        .collect();
     format!(
-        "{title}:\n{}The times are medians of {} rounds, without a network.\n",
-        format_table("version", "v0", &rows),
-        times.rounds.count
+        "{title}:\n{}The times are medians of {} rounds, without a network.\n{}",
+        format_table("version", "v0", &TableRow::against_first(measured.clone())),
+        times.rounds.count,
+        percentiles_text(rounds, "version", &measured)
     )
 }
 

@@ -1,24 +1,17 @@
 //! [`Comparison`]: the figures of `compare --all` for whole batches.
 //!
-//! It prints the sizes and times of all formats, and estimates how many bytes a cluster with this
-//! batch would store in a day. `renewals.rs` does the same for deltas.
+//! It prints the sizes and times of all formats. `renewals.rs` does the same for deltas.
 
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::{Format, breakdown, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_scenario::Scenario;
-use leasehold_sim::plan::volume::Written;
 use leasehold_text::numbers::size_ratio;
-use leasehold_text::table::widest_that_fits;
 use serde_json::{Value, json};
 
-use crate::formats::compare::times::{micros_json, p99_text, result_json, with_rounds};
-use crate::output::{Table, bytes, count, decimal, paragraph, rounded_time};
+use crate::formats::compare::times::{micros_json, result_json, time_table, with_rounds};
+use crate::output::{Table, count, decimal, paragraph, rounded_time};
 
 const LISTS_NOTE: &str = "\
 The rows above encode from and decode to a batch, in which a lease refers to its
@@ -33,39 +26,18 @@ pub(super) struct Comparison {
     naive_bytes: usize,
     /// Estimated lower limit for the size of this batch.
     entropy_bytes: u64,
-    writes_per_day: f64,
-    /// What a cluster with these leases writes in the next day, in each measured format.
-    next_day: Vec<(Format, Written)>,
-    rules: Rules,
     /// The oldest variant of `compact` that can store the batch.
     compact: Format,
     times: CodecTimes,
 }
 
 impl Comparison {
-    /// Adds the estimates for a cluster with this batch to the measured times.
-    pub(crate) fn new(batch: &LeaseBatch, times: CodecTimes, scenario: &Scenario) -> Self {
-        let mut next_day = Vec::new();
-        for format in Format::ALL {
-            let storage = StorageFormat {
-                format,
-                snapshot_every: 1,
-            };
-            // Skip a format that could not be measured, because the batch may be far too large in
-            // it.
-            if times.get(format.name()).is_some()
-                && let Some(written) = Written::in_next_day(scenario, batch, storage)
-            {
-                next_day.push((format, written));
-            }
-        }
+    /// Adds the figures of the batch itself to the measured times.
+    pub(crate) fn new(batch: &LeaseBatch, times: CodecTimes) -> Self {
         Self {
             leases: batch.len(),
             naive_bytes: naive_size(batch),
             entropy_bytes: breakdown::estimate_size(batch),
-            writes_per_day: writes_per_day(scenario),
-            next_day,
-            rules: scenario.model.rules(),
             compact: Format::Compact.variant_for(batch),
             times,
         }
@@ -86,34 +58,6 @@ impl Comparison {
 
     fn per_lease(&self, entry: &Measurement) -> Option<f64> {
         (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
-    }
-
-    /// The bytes that a cluster would write in the next day in this variant. The estimate allows
-    /// for the leases getting older, which makes a batch larger. The zstd variants have no such
-    /// estimate, because no cluster stores them, so their batch is assumed to keep its present
-    /// size.
-    fn written(&self, variant: FormatVariant, entry: &Measurement) -> Written {
-        let stored_format = match variant.format {
-            Format::Compact => self.compact,
-            format => format,
-        };
-        let mut formats = self.next_day.iter();
-        let found = formats.find(|(format, _)| *format == stored_format);
-        let mut written = found.map(|(_, written)| *written).unwrap_or_default();
-        if variant.zstd {
-            written.records = entry.bytes as f64 * self.writes_per_day;
-        }
-        written
-    }
-
-    fn stored_per_day(&self, variant: FormatVariant, entry: &Measurement) -> f64 {
-        self.written(variant, entry).total()
-    }
-
-    /// Bytes that the driver sends to the store in a day.
-    fn sent_per_day(&self, variant: FormatVariant, entry: &Measurement) -> f64 {
-        let written = self.written(variant, entry);
-        f64::from(self.rules.batches_per_request()) * written.records + written.bookkeeping
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -137,7 +81,6 @@ impl Comparison {
             "entropy_bytes": self.entropy_bytes,
             "copy_of_rows_us": micros_json(self.times.copy),
             "lease_lists": lists,
-            "writes_per_day": self.writes_per_day,
             "formats": formats,
         });
         with_rounds(self.times.rounds, figures)
@@ -152,8 +95,6 @@ impl Comparison {
         if let Ok(entry) = result {
             json["bytes_per_lease"] = json!(self.per_lease(entry));
             json["ratio_to_naive"] = json!(entry.bytes as f64 / self.naive_bytes as f64);
-            json["bytes_per_day"] = json!(self.stored_per_day(variant, entry).round() as u64);
-            json["sent_bytes_per_day"] = json!(self.sent_per_day(variant, entry).round() as u64);
         }
         Some(json)
     }
@@ -190,14 +131,11 @@ impl Comparison {
             .into_iter()
             .flat_map(|list| Format::COMPARED.map(|format| list.codec_name(format)));
         format!(
-            "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
-             The bytes per day are estimated as in `plan`, for leases that get older.\n\
-             The rows with zstd assume that the batch keeps its present size.\n\
+            "layout full: each renewal stores a whole batch.\nThe variant of compact is {}.\n\n{}{notes}\
              The estimated entropy of the batch is {} bytes.\n\n{}\
              Just copying the leases in memory takes at least {} (median {}).\n\n{LISTS_NOTE}\n\n{}",
-            decimal(self.writes_per_day, 0),
             self.compact,
-            widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),
+            self.size_table(&rows),
             count(self.entropy_bytes),
             self.time_table(names),
             rounded_time(self.times.copy.min),
@@ -209,24 +147,12 @@ impl Comparison {
     /// The times of the codecs with these names.
     fn time_table(&self, names: impl Iterator<Item = String>) -> String {
         let rows: Vec<_> = names
-            .filter_map(|name| self.times.get(&name).map(|entry| (name, entry)))
+            .filter_map(|name| self.times.get(&name).map(|entry| (name, *entry)))
             .collect();
-        let has_p99 = rows.iter().any(|(_, entry)| entry.encode.p99.is_some());
-        Table::of(&rows)
-            .left("\nformat", |(name, _)| name.clone())
-            .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
-            .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
-            .right("\np99", |(_, entry)| p99_text(entry.encode))
-            .only_if(has_p99)
-            .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
-            .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
-            .right("\np99", |(_, entry)| p99_text(entry.decode))
-            .only_if(has_p99)
-            .text()
+        time_table("format", &rows)
     }
 
-    fn size_table(&self, rows: &[(FormatVariant, Measurement)], is_wide: bool) -> String {
-        let sends_more = self.rules.sends_previous_batch;
+    fn size_table(&self, rows: &[(FormatVariant, Measurement)]) -> String {
         Table::of(rows)
             .left("format", |(variant, _)| variant.name())
             .right("bytes", |(_, entry)| count(entry.bytes as u64))
@@ -234,7 +160,6 @@ impl Comparison {
                 Some(bytes) => decimal(bytes, 2),
                 None => "-".to_owned(),
             })
-            .only_if(is_wide)
             .right("vs. naive", |(variant, entry)| {
                 if *variant == FormatVariant::plain(Format::Naive) {
                     String::new()
@@ -242,20 +167,8 @@ impl Comparison {
                     size_ratio(entry.bytes, self.naive_bytes)
                 }
             })
-            .right("stored\nper day", |(variant, entry)| {
-                bytes(self.stored_per_day(*variant, entry))
-            })
-            .right("sent\nper day", |(variant, entry)| {
-                bytes(self.sent_per_day(*variant, entry))
-            })
-            .only_if(sends_more)
             .text()
     }
-}
-
-/// Number of renewals in a day.
-pub(super) fn writes_per_day(scenario: &Scenario) -> f64 {
-    86_400_000.0 / scenario.timings.renewal_interval().millis() as f64
 }
 
 #[cfg(test)]
@@ -263,14 +176,13 @@ mod tests {
     use leasehold_compare::codec::CodecResult;
     use leasehold_compare::rounds::Rounds;
     use leasehold_compare::timing::Timing;
-    use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
     use crate::output::assert_fits_80_columns;
 
     /// A comparison with the largest figures that the command can show, to test the width of its
     /// tables.
-    fn largest_comparison(model: Model) -> Comparison {
+    fn largest_comparison() -> Comparison {
         let time = Timing {
             min: 0.9,
             median: 1.9,
@@ -281,18 +193,11 @@ mod tests {
             encode: time,
             decode: time,
         };
-        let written = Written {
-            records: 864_000.0 * entry.bytes as f64,
-            bookkeeping: 0.0,
-        };
         let variants = FormatVariant::all().into_iter();
         Comparison {
             leases: 4_000_000,
             naive_bytes: entry.bytes,
             entropy_bytes: entry.bytes as u64,
-            writes_per_day: 864_000.0,
-            next_day: Format::ALL.map(|format| (format, written)).into(),
-            rules: model.rules(),
             compact: Format::CompactV1TablesOnly,
             times: CodecTimes {
                 copy: time,
@@ -308,19 +213,8 @@ mod tests {
     }
 
     #[test]
-    fn model_decides_what_is_sent_with_a_batch() {
-        for (model, copies) in [(Model::Leasehold, 1), (Model::Ignite3, 2)] {
-            let comparison = largest_comparison(model);
-            let naive = &comparison.json()["formats"][0];
-            let stored = naive["bytes_per_day"].as_u64().unwrap();
-            assert_eq!(naive["sent_bytes_per_day"], copies * stored);
-            assert_eq!(comparison.text().contains(" sent"), copies > 1);
-        }
-    }
-
-    #[test]
     fn compact_variant_has_its_own_rows_only_if_it_differs_by_more_than_a_byte() {
-        let mut comparison = largest_comparison(Model::Leasehold);
+        let mut comparison = largest_comparison();
         for CodecResult { name, result } in &mut comparison.times.results {
             result.as_mut().unwrap().bytes += match name.as_str() {
                 "compact-v1" => 1,
@@ -343,7 +237,7 @@ mod tests {
 
     #[test]
     fn few_rounds_give_no_p99() {
-        let mut comparison = largest_comparison(Model::Leasehold);
+        let mut comparison = largest_comparison();
         assert!(comparison.text().contains("p99"));
         for codec in &mut comparison.times.results {
             let entry = codec.result.as_mut().unwrap();
@@ -356,8 +250,6 @@ mod tests {
 
     #[test]
     fn tables_fit_80_columns() {
-        for model in Model::ALL {
-            assert_fits_80_columns(&largest_comparison(model).text());
-        }
+        assert_fits_80_columns(&largest_comparison().text());
     }
 }

@@ -7,6 +7,9 @@
 //! The crate `leasehold-compare` does the measuring. This module chooses the report from the flags,
 //! and its submodules format the results.
 
+mod baseline;
+mod best;
+mod differences;
 mod exchange;
 mod formats;
 mod generator;
@@ -28,13 +31,17 @@ use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList, compared_codecs};
 use leasehold_compare::overview::{COMPACT_V2_NOTE, Overview};
 use leasehold_compare::subject::Subject;
+use leasehold_compare::timing::MIN_ROUNDS;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_scenario::keys;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::args::threshold::Threshold;
 use crate::args::user_settings::UserSettings;
 use crate::basis::Basis;
+use crate::formats::compare::baseline::Baseline;
+use crate::formats::compare::differences::Differences;
 use crate::formats::compare::formats::Comparison;
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::results::Results;
@@ -42,7 +49,9 @@ use crate::formats::compare::steps::StepSizes;
 use crate::formats::compare::subject::{SHAPE_SETTINGS, SubjectArgs};
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::ticket::TICKET;
-use crate::formats::compare::times::{print_results, print_warnings, with_progress};
+use crate::formats::compare::times::{
+    measurements, percentiles_text, print_results, print_warnings, with_progress,
+};
 use crate::formats::compare::unused::Unused;
 use crate::input::check_doubt;
 use crate::live::progress_bar;
@@ -62,7 +71,7 @@ use crate::output_file;
 /// A CSV file needs the columns table,partition,holder, and can have start and expiration. Write a
 /// time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. Leases without a start
 /// get their age from --age. docs/BENCHMARKS.md has the details, and explains how the times are
-/// measured.
+/// measured. For the bytes that a cluster stores in a day, use `leasehold plan`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        25,000 generated leases
@@ -70,14 +79,17 @@ use crate::output_file;
   leasehold compare --leases 1000,25000,1000000 --html growth.html
   leasehold compare --nodes 12 --age 30d   more nodes, and older leases
   leasehold compare --age 5s,1h,30d        how the size grows with the age
-  leasehold compare leases.csv --all       your own leases, with bytes per day")]
+  leasehold compare leases.csv --all       your own leases, in more formats
+  leasehold compare --leases 1000000 --rounds 100
+  leasehold compare --json > before.json
+  leasehold compare --baseline before.json --fail-above 5%")]
 pub(crate) struct Compare {
     #[command(flatten)]
     subject: SubjectArgs,
     /// Show what each step from naive to compact saves
     #[arg(long, conflicts_with_all = ["all", "exchange"])]
     steps: bool,
-    /// Also show more formats, deltas and the bytes per day. With --exchange or --sketches, show
+    /// Also show more formats, and deltas. With --exchange or --sketches, show
     /// all cases
     #[arg(long)]
     all: bool,
@@ -90,6 +102,18 @@ pub(crate) struct Compare {
     /// Measure the two encodings of key statistics
     #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "steps", "leases"])]
     sketches: bool,
+    /// Measure exactly N rounds, however long that takes. With 100 or more, also show the 99th
+    /// percentiles [default: as many as fit into a few seconds]
+    #[arg(long, hide_short_help = true, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(MIN_ROUNDS)..=MAX_ROUNDS))]
+    rounds: Option<u32>,
+    /// Show what has changed since this saved output of --json. Select the batch with the same
+    /// flags as then
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Exit with code 1 if a size or a time has grown by more than this since --baseline. A time
+    /// counts only if its change exceeds the noise
+    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = Threshold::parse, requires = "baseline")]
+    fail_above: Option<Threshold>,
     /// Print JSON. Without --leases or a list, it includes everything that --all shows
     #[arg(long)]
     json: bool,
@@ -108,12 +132,8 @@ pub(crate) struct Compare {
     lenient: bool,
 }
 
-/// The settings that the estimate of the bytes per day depends on. The report of `--all` lists
-/// them.
-const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
-
-/// These settings give the number of heartbeats, which are a part of the bytes per day.
-const HEARTBEAT_SETTINGS: &[&str] = &["drivers", "heartbeat"];
+/// The highest `--rounds`. Each round keeps a sample of each codec in memory.
+const MAX_ROUNDS: i64 = 100_000;
 
 const MORE_FLAGS: &str =
     "Use --steps to see where the saving comes from, or --all for more figures.";
@@ -130,9 +150,7 @@ pub(crate) fn describe_settings(command: Command) -> Command {
             "zones" => "Number of distribution zones",
             "nodes" => "Number of nodes. A list gives a batch for each number",
             "partitions" => "Partitions per table. A list gives a batch for each number",
-            "model" => "With --all or --zones, the rules of the driver: leasehold or ignite-3",
-            "drivers" => "With --all, the number of placement drivers",
-            "lease-interval" => "With --all, the lifetime of a lease",
+            "model" => "With --zones, the rules of the driver: leasehold or ignite-3",
             "snapshot-every" => "With --all, store a snapshot instead of every Kth delta",
             _ => return flag,
         };
@@ -159,13 +177,16 @@ impl Compare {
         }
         let shows_all = self.all || self.json;
         if self.sketches {
-            return sketches::run(self.all, self.json);
+            return sketches::run(self.all, self.rounds, self.json);
         }
         if self.exchange && !shows_all {
-            return exchange::run_requests();
+            return exchange::run_requests(self.rounds);
         }
+        let baseline = self.baseline.as_deref().map(Baseline::read).transpose()?;
+        let differences =
+            baseline.map(|baseline| Differences::new(baseline, self.fail_above, self.all));
         if !points.is_empty() && self.single_batch_flag().is_none() {
-            return self.sweep(given, &points);
+            return self.sweep(given, &points, differences);
         }
         let (subject, basis) = self.load_subject(given, None)?;
         // Say on standard error that the start times of some leases are assumed. The other text
@@ -182,12 +203,12 @@ impl Compare {
             )));
         }
         if self.exchange {
-            return exchange::run_all(subject.batch(), self.json);
+            return exchange::run_all(subject.batch(), self.rounds, self.json);
         }
         if self.steps {
             return self.print_steps(&subject);
         }
-        self.compare_formats(&subject, &basis, shows_all)
+        self.compare_formats(&subject, basis.scenario.store.snapshot_every, differences)
     }
 
     /// The name of the flag that selects another report than the comparison of the formats.
@@ -202,6 +223,13 @@ impl Compare {
     /// The name of a given flag whose report describes only one batch.
     fn single_batch_flag(&self) -> Option<&'static str> {
         self.other_report_flag().or(self.all.then_some("all"))
+    }
+
+    /// Whether the report of a single batch measures all codecs and the deltas. The times of a
+    /// codec depend on the others with which it takes turns, so `--baseline` measures the same ones
+    /// as the `--json` that it reads.
+    fn measures_all(&self) -> bool {
+        self.all || self.json || self.baseline.is_some()
     }
 
     fn is_text(&self) -> bool {
@@ -225,12 +253,12 @@ impl Compare {
         let has_zones = self.subject.remove_unused(given, why_no_batch, unused)?;
 
         let is_sweep = !self.subject.points(given)?.is_empty();
-        let why_no_bytes_per_day = match self.other_report_flag().or(self.csv.then_some("csv")) {
+        let why_no_deltas = match self.other_report_flag().or(self.csv.then_some("csv")) {
             Some(flag) => Some(format!("with --{flag}")),
-            None if self.all || (self.json && !is_sweep) => None,
+            None if self.all || (self.measures_all() && !is_sweep) => None,
             None => Some("without --all".to_owned()),
         };
-        if let Some(reason) = &why_no_bytes_per_day
+        if let Some(reason) = &why_no_deltas
             && self.changed.take().is_some()
         {
             unused.add("changed", reason);
@@ -241,11 +269,18 @@ impl Compare {
             if is_shape || !given.settings.is_given(name) {
                 continue;
             }
-            if !SETTINGS.contains(&name) && !HEARTBEAT_SETTINGS.contains(&name) {
-                unused.add(name, "on compare");
-            } else if let Some(reason) = &why_no_bytes_per_day {
-                unused.add(name, reason);
+            match (name, &why_no_deltas) {
+                ("snapshot-every", None) => {}
+                ("snapshot-every", Some(reason)) => unused.add(name, reason),
+                ("model", _) => unused.add(name, "without generated zones"),
+                _ => unused.add(name, "on compare"),
             }
+        }
+        if self.steps && self.rounds.is_some() {
+            unused.add("rounds", "with --steps");
+        }
+        if self.fail_above.is_some() && self.baseline.is_none() {
+            unused.add("fail-above", "without --baseline");
         }
 
         let command = Self::augment_args(Command::new("compare"));
@@ -291,6 +326,13 @@ impl Compare {
                 "--{output} cannot be used with --{report}: use --json to save that report"
             )));
         }
+        if self.baseline.is_some()
+            && let Some(flag) = self.other_report_flag().or(self.csv.then_some("csv"))
+        {
+            return Err(CommandError::Usage(format!(
+                "--baseline cannot be used with --{flag}: it compares the formats, as text or with --json"
+            )));
+        }
         if let [point, _, ..] = points
             && let Some(flag) = self.single_batch_flag()
         {
@@ -321,7 +363,12 @@ impl Compare {
     }
 
     /// Measures one batch after the other, so that only one is in memory.
-    fn sweep(&self, given: &UserSettings, points: &[Point]) -> Result<(), CommandError> {
+    fn sweep(
+        &self,
+        given: &UserSettings,
+        points: &[Point],
+        mut differences: Option<Differences>,
+    ) -> Result<(), CommandError> {
         let bar = progress_bar("{msg} {wide_bar} {percent:>3} %");
         bar.set_length(100);
         let status_line = StatusLineGuard::new(&bar);
@@ -335,12 +382,17 @@ impl Compare {
             bar.force_draw();
             let (subject, _) = self.load_subject(given, Some(point))?;
             let batch = subject.batch();
+            let saved = differences
+                .as_ref()
+                .map(|differences| differences.baseline.measurements(&subject, Some(point)));
+            let saved = saved.transpose()?.unwrap_or_default();
             let on_progress = &mut |done| bar.set_position((done * 100.0) as u64);
-            results.add(
-                &subject,
-                Some(point),
-                CodecTimes::measure(batch, compared_codecs(batch), on_progress),
-            );
+            let times =
+                CodecTimes::measure(batch, compared_codecs(batch), self.rounds, on_progress);
+            if let Some(differences) = &mut differences {
+                differences.add(Some(point), batch.len(), &saved, &measurements(&times));
+            }
+            results.add(&subject, Some(point), times);
         }
         drop(status_line);
         if self.csv {
@@ -352,23 +404,32 @@ impl Compare {
         // Each output is made even if the other one fails.
         let written = self.write_page(&results);
         let printed = if self.json {
-            print_results(results.json())
+            print_results(with_differences(results.json(), differences.as_ref()))
         } else if self.csv {
             print(&results.csv())
+        } else if let Some(differences) = &differences {
+            print(&format!("{}.\n{}", results.description, differences.text()))
         } else {
-            print(&results.text())
+            print(&results.text(self.rounds))
         };
         let warned = print_warnings(&results.rounds(), self.is_text());
-        written.and(printed).and(warned)
+        judge(differences.as_ref())
+            .and(written)
+            .and(printed)
+            .and(warned)
     }
 
     fn compare_formats(
         &self,
         subject: &Subject,
-        basis: &Basis,
-        shows_all: bool,
+        snapshot_every: u32,
+        mut differences: Option<Differences>,
     ) -> Result<(), CommandError> {
-        let times = measure(subject, shows_all);
+        let saved = differences
+            .as_ref()
+            .map(|differences| differences.baseline.measurements(subject, None));
+        let saved = saved.transpose()?.unwrap_or_default();
+        let times = measure(subject, self.measures_all(), self.rounds);
         let mut rounds = vec![times.rounds];
         let mut results = Results::default();
         results.add(
@@ -388,17 +449,30 @@ impl Compare {
                 print_message(note);
             }
             print(&results.csv())
-        } else if shows_all {
-            let changed = self.changed.unwrap_or(subject.batch().len().div_ceil(1000));
-            let renewals = RenewalComparison::measure(subject.batch(), changed, &basis.scenario);
+        } else if self.measures_all() {
+            let batch = subject.batch();
+            let changed = self.changed.unwrap_or(batch.len().div_ceil(1000));
+            let renewals = RenewalComparison::measure(batch, changed, snapshot_every, self.rounds);
             rounds.extend(renewals.rounds());
-            self.print_all(subject, basis, &times, &renewals)
+            if let Some(differences) = &mut differences {
+                let now = [measurements(&times), renewals.measurements()].concat();
+                differences.add(None, batch.len(), &saved, &now);
+            }
+            self.print_all(subject, &times, &renewals, differences.as_ref())
         } else {
             let overview = overview_text(subject, &times);
-            print(&format!("{overview}{MORE_FLAGS}\n{}", subject.gaps_text()))
+            let percentiles =
+                percentiles_text(self.rounds, "format", &measurements(&main_formats(&times)));
+            print(&format!(
+                "{overview}{MORE_FLAGS}\n{percentiles}{}",
+                subject.gaps_text()
+            ))
         };
         let warned = print_warnings(&rounds, self.is_text());
-        written.and(printed).and(warned)
+        judge(differences.as_ref())
+            .and(written)
+            .and(printed)
+            .and(warned)
     }
 
     fn write_page(&self, results: &Results) -> Result<(), CommandError> {
@@ -424,14 +498,15 @@ impl Compare {
     fn print_all(
         &self,
         subject: &Subject,
-        basis: &Basis,
         times: &CodecTimes,
         renewals: &RenewalComparison,
+        differences: Option<&Differences>,
     ) -> Result<(), CommandError> {
-        let comparison = Comparison::new(subject.batch(), times.clone(), &basis.scenario);
+        let comparison = Comparison::new(subject.batch(), times.clone());
         if self.json {
             let mut json = comparison.json();
             json["batch"] = json!(subject.name());
+            json["description"] = json!(subject.description());
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
@@ -439,17 +514,36 @@ impl Compare {
             json["after_a_month"] = json!(subject.aged());
             json["is_fitted_to_ticket"] = json!(subject.is_reference());
             json["ticket"] = json!(subject.is_reference().then_some(TICKET));
-            return print_results(basis.add_to_json(SETTINGS, json));
+            return print_results(with_differences(json, differences));
+        }
+        if let Some(differences) = differences {
+            return print(&format!("{}{}", subject.title(), differences.text()));
         }
         print(&format!(
-            "{}{}\n{}\n{}{}",
-            basis.to_text(SETTINGS),
+            "{}\n{}\n{}{}",
             overview_text(subject, times),
             comparison.text(),
             renewals.text(),
             subject.gaps_text()
         ))
     }
+}
+
+/// Adds the field `baseline` to a JSON report, if `--baseline` is given.
+fn with_differences(mut report: Value, differences: Option<&Differences>) -> Value {
+    if let Some(differences) = differences {
+        report["baseline"] = differences.json();
+    }
+    report
+}
+
+/// Ends a comparison with a baseline. It fails if the threshold of `--fail-above` is exceeded.
+fn judge(differences: Option<&Differences>) -> Result<(), CommandError> {
+    let Some(differences) = differences else {
+        return Ok(());
+    };
+    differences.warn_of_other_processor();
+    differences.to_result()
 }
 
 /// The name of the first flag that is given.
@@ -459,7 +553,7 @@ fn first_given(flags: &[(&'static str, bool)]) -> Option<&'static str> {
 }
 
 /// Measures the codecs of the default report, or those of `--all`.
-fn measure(subject: &Subject, shows_all: bool) -> CodecTimes {
+fn measure(subject: &Subject, shows_all: bool, rounds: Option<u32>) -> CodecTimes {
     let batch = subject.batch();
     let mut codecs = Vec::new();
     if shows_all {
@@ -475,7 +569,7 @@ fn measure(subject: &Subject, shows_all: bool) -> CodecTimes {
             codecs.extend(LeaseList::Borrowed.codecs(&[Format::Compact], batch));
         }
     }
-    with_progress(|on_progress| CodecTimes::measure(batch, codecs, on_progress))
+    with_progress(|on_progress| CodecTimes::measure(batch, codecs, rounds, on_progress))
 }
 
 /// The results of the formats in the default table.

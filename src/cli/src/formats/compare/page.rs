@@ -4,6 +4,7 @@ use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
 use leasehold_format::codec::Format;
 
+use crate::formats::compare::best::describe_best;
 use crate::formats::compare::results::{MeasuredBatch, Results};
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::{busy_warning, page_fault_warning};
@@ -59,8 +60,9 @@ pub(super) fn to_html(results: &Results) -> String {
             results.description
         )],
     };
+    lines.extend(describe_best(&results.batches));
     if results.batches.len() > 1 {
-        lines.extend(results.notes_on_age());
+        lines.extend(results.age_note.clone());
     }
     lines.extend(results.notes());
     let list_row = LeaseList::Borrowed.codec_name(Format::Compact);

@@ -4,20 +4,16 @@
 
 use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::rounds::Rounds;
-use leasehold_compare::timing::Timing;
+use leasehold_compare::timing::{Measurement, Timing};
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_scenario::Scenario;
 use leasehold_sim::plan::batch_sizes::renewal_delta_bytes;
-use leasehold_sim::plan::volume::Written;
 use serde_json::{Value, json};
 
-use crate::formats::compare::formats::writes_per_day;
 use crate::formats::compare::times::{
     describe_rounds, micros_json, p99_text, with_progress, with_rounds,
 };
-use crate::output::{Table, bytes, count, decimal, rounded_time, wrapped_text};
+use crate::output::{Table, count, decimal, rounded_time, wrapped_text};
 
 /// Sizes and times of the renewals between two snapshots.
 struct RenewalSeries {
@@ -33,10 +29,16 @@ struct RenewalSeries {
 }
 
 impl RenewalSeries {
-    fn measure(batch: &LeaseBatch, changed: usize, snapshot_every: u32) -> Result<Self, String> {
+    fn measure(
+        batch: &LeaseBatch,
+        changed: usize,
+        snapshot_every: u32,
+        rounds: Option<u32>,
+    ) -> Result<Self, String> {
         let deltas = snapshot_every - 1;
-        let series =
-            with_progress(|on_progress| DeltaSeries::measure(batch, changed, deltas, on_progress));
+        let series = with_progress(|on_progress| {
+            DeltaSeries::measure(batch, changed, deltas, rounds, on_progress)
+        });
         let series = series.map_err(|error| error.to_string())?;
         let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(&series.last_batch) {
             // If no lease changes, each delta replaces the previous one. No snapshot is ever due,
@@ -63,30 +65,23 @@ impl RenewalSeries {
 /// renewal also grants some leases.
 pub(super) struct RenewalComparison {
     snapshot_every: u32,
-    writes_per_day: f64,
-    /// The bytes per day that are stored besides the snapshots and deltas: keys, size records and
-    /// heartbeats.
-    bookkeeping_bytes_per_day: f64,
     series: Result<Vec<RenewalSeries>, String>,
 }
 
 impl RenewalComparison {
-    pub(crate) fn measure(batch: &LeaseBatch, changed: usize, scenario: &Scenario) -> Self {
-        let snapshot_every = scenario.store.snapshot_every;
+    pub(crate) fn measure(
+        batch: &LeaseBatch,
+        changed: usize,
+        snapshot_every: u32,
+        rounds: Option<u32>,
+    ) -> Self {
         let mut changes = vec![0, changed];
         changes.dedup();
         let series = changes
             .into_iter()
-            .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every));
-        let storage = StorageFormat {
-            format: Format::Columnar,
-            snapshot_every,
-        };
-        let written = Written::in_next_day(scenario, batch, storage).unwrap_or_default();
+            .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every, rounds));
         Self {
             snapshot_every,
-            writes_per_day: writes_per_day(scenario),
-            bookkeeping_bytes_per_day: written.bookkeeping,
             series: series.collect(),
         }
     }
@@ -96,6 +91,24 @@ impl RenewalComparison {
             .iter()
             .flatten()
             .map(|series| series.rounds)
+            .collect()
+    }
+
+    /// The mean size and the times of a delta in each series, under its [name](delta_name).
+    pub(crate) fn measurements(&self) -> Vec<(String, Measurement)> {
+        let measurement = |series: &RenewalSeries| Measurement {
+            bytes: series.mean_delta_bytes.round() as usize,
+            encode: series.make,
+            decode: series.apply,
+        };
+        let series = self.series.iter().flatten();
+        series
+            .map(|series| {
+                (
+                    delta_name(series.changed, self.snapshot_every),
+                    measurement(series),
+                )
+            })
             .collect()
     }
 
@@ -114,7 +127,6 @@ impl RenewalComparison {
                     "mean_renewal_bytes": series.mean_renewal_bytes,
                     "make_us": micros_json(series.make),
                     "apply_us": micros_json(series.apply),
-                    "bytes_per_day": self.stored_per_day(series).round() as u64,
                 });
                 with_rounds(series.rounds, figures)
             })
@@ -123,7 +135,6 @@ impl RenewalComparison {
             "snapshot_format": Format::Columnar.name(),
             "snapshot_every": self.snapshot_every,
             "renewals": renewals,
-            "bookkeeping_bytes_per_day": self.bookkeeping_bytes_per_day.round() as u64,
         })
     }
 
@@ -142,8 +153,7 @@ impl RenewalComparison {
             .right("bytes per\ndelta", |row| decimal(row.mean_delta_bytes, 1))
             .right("bytes per renewal,\nwith snapshots", |row| {
                 decimal(row.mean_renewal_bytes, 1)
-            })
-            .right("stored\nper day", |row| bytes(self.stored_per_day(row)));
+            });
         let has_p99 = series.iter().any(|row| row.make.p99.is_some());
         let times = Table::of(series)
             .left("leases granted\nper renewal", |row| {
@@ -155,16 +165,8 @@ impl RenewalComparison {
             .right("decode\nmedian", |row| rounded_time(row.apply.median))
             .right("\np99", |row| p99_text(row.apply))
             .only_if(has_p99);
-        let bookkeeping = if self.bookkeeping_bytes_per_day > 0.0 {
-            format!(
-                "The bytes per day include {} for keys, size records and heartbeats.\n",
-                bytes(self.bookkeeping_bytes_per_day)
-            )
-        } else {
-            String::new()
-        };
         format!(
-            "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}\n{}\
+            "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}\n{}\
              The times are those of one delta, from {}.\n",
             self.snapshot_every,
             sizes.text(),
@@ -172,28 +174,18 @@ impl RenewalComparison {
             describe_rounds(&self.rounds()),
         )
     }
+}
 
-    fn stored_per_day(&self, series: &RenewalSeries) -> f64 {
-        series.mean_renewal_bytes * self.writes_per_day + self.bookkeeping_bytes_per_day
-    }
+/// The name of a series of deltas beside the names of formats. It has both parameters of the
+/// series, because only equal series can be compared.
+pub(super) fn delta_name(changed: usize, snapshot_every: u32) -> String {
+    format!("delta ({changed} new, every {snapshot_every})")
 }
 
 #[cfg(test)]
 mod tests {
-    use leasehold_format::model::workload::Workload;
-    use leasehold_metadata::catalog::rules::Model;
-
     use super::*;
     use crate::output::assert_fits_80_columns;
-
-    #[test]
-    fn model_decides_what_is_stored_with_a_delta() {
-        let batch = Workload::Steady.with_tables(1);
-        for model in Model::ALL {
-            let text = RenewalComparison::measure(&batch, 0, &Scenario::of_model(model, 3)).text();
-            assert_eq!(text.contains("size records"), model == Model::Leasehold);
-        }
-    }
 
     #[test]
     fn tables_fit_80_columns() {
@@ -213,8 +205,6 @@ mod tests {
         };
         let renewals = RenewalComparison {
             snapshot_every: 1_024,
-            writes_per_day: 864_000.0,
-            bookkeeping_bytes_per_day: 172_800_000.0,
             series: Ok(vec![series]),
         };
         assert_fits_80_columns(&renewals.text());

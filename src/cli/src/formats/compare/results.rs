@@ -7,8 +7,11 @@ use leasehold_compare::rounds::Rounds;
 use leasehold_compare::subject::{AssumedStarts, Subject};
 use serde_json::{Value, json};
 
+use crate::formats::compare::best::describe_best;
 use crate::formats::compare::sweep::Point;
-use crate::formats::compare::times::{describe_rounds, result_json, with_rounds};
+use crate::formats::compare::times::{
+    describe_rounds, measurements, percentiles_text, result_json, with_rounds,
+};
 use crate::output::{count, counted, paragraph};
 
 const CSV_HEADER: &str = "leases,format,bytes,encode_min_us,encode_median_us,encode_p99_us,\
@@ -95,23 +98,6 @@ impl Results {
         notes
     }
 
-    /// Notes for a report of several batches: whether the age of the leases is assumed, and how
-    /// much `compact` would save on the last batch if it were a month old. A report of one batch
-    /// has this in its title.
-    pub(crate) fn notes_on_age(&self) -> Vec<String> {
-        let mut notes = Vec::from_iter(self.age_note.clone());
-        if let Some(batch) = self.batches.last()
-            && !matches!(batch.point, Point::Age(_))
-            && let Some(aged) = batch.overview.aged
-        {
-            notes.push(format!(
-                "For the last batch at an age of a month, compact is {}.",
-                aged.saving()
-            ));
-        }
-        notes
-    }
-
     fn extra_column(&self) -> Option<Point> {
         self.batches.first()?.extra_column()
     }
@@ -154,13 +140,17 @@ impl Results {
 
     /// The text report. Each batch gets its own table, because one table with an extra column to
     /// tell the batches apart would not fit into 80 columns.
-    pub(crate) fn text(&self) -> String {
+    /// `rounds` is the value of `--rounds`.
+    pub(crate) fn text(&self, rounds: Option<u32>) -> String {
         let mut text = format!("{}.\n\n", self.description);
         for batch in &self.batches {
-            text += &format!("{}:\n{}\n", batch.describe(), batch.overview.table());
+            let overview = &batch.overview;
+            let percentiles = percentiles_text(rounds, "format", &measurements(&overview.times));
+            text += &format!("{}:\n{}{percentiles}\n", batch.describe(), overview.table());
         }
-        for note in self.notes_on_age().into_iter().chain(self.notes()) {
-            text += &paragraph(&note);
+        let notes = self.age_note.iter().cloned().chain(self.notes());
+        for sentence in notes.chain(describe_best(&self.batches)) {
+            text += &paragraph(&sentence);
         }
         text
     }
@@ -224,7 +214,7 @@ impl Results {
                 results.push(json);
             }
         }
-        json!({"batch": self.name, "results": results})
+        json!({"batch": self.name, "description": self.description, "results": results})
     }
 }
 

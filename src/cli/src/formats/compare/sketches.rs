@@ -7,20 +7,20 @@ use leasehold_sketch::benchmark::SketchSample;
 use serde_json::{Value, json};
 
 use crate::formats::compare::times::{
-    micros_json, print_results, print_warnings, with_progress, with_rounds,
+    micros_json, percentiles_text, print_results, print_warnings, with_progress, with_rounds,
 };
 use crate::output::{CommandError, counted, print};
 
 /// Measures both encodings on a sample of key statistics, and prints the result. With `all` or
 /// `json` it measures every sample instead of only the first.
-pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
+pub(super) fn run(all: bool, rounds: Option<u32>, json: bool) -> Result<(), CommandError> {
     let mut entries = Vec::new();
     for sample in SketchSample::all() {
-        let pair = with_progress(|on_progress| compare(sample, on_progress));
+        let pair = with_progress(|on_progress| compare(sample, rounds, on_progress));
         let pair = pair.map_err(|error| CommandError::Failed(error.to_string()))?;
         if !json {
             let separator = if entries.is_empty() { "" } else { "\n" };
-            print(&format!("{separator}{}", text(&pair)))?;
+            print(&format!("{separator}{}", text(&pair, rounds)))?;
         }
         entries.extend(pair);
         if !all && !json {
@@ -48,17 +48,22 @@ fn to_json(entry: &Entry) -> Value {
     with_rounds(entry.rounds, figures)
 }
 
-fn text(pair: &[Entry; 2]) -> String {
+fn text(pair: &[Entry; 2], given_rounds: Option<u32>) -> String {
     let [Entry { sample, rounds, .. }, _] = pair;
     let measured = pair
-        .iter()
+        .each_ref()
         .map(|entry| (entry.encoding.to_owned(), entry.measured));
     format!(
-        "{} in {} ({}):\n{}The times are medians of {} rounds, without a network.\n",
+        "{} in {} ({}):\n{}The times are medians of {} rounds, without a network.\n{}",
         counted(sample.keys as u64, "key"),
         counted(sample.tables as u64, "table"),
         sample.kind(),
-        format_table("encoding", "json", &TableRow::against_first(measured)),
-        rounds.count
+        format_table(
+            "encoding",
+            "json",
+            &TableRow::against_first(measured.clone())
+        ),
+        rounds.count,
+        percentiles_text(given_rounds, "encoding", &measured)
     )
 }

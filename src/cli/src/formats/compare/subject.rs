@@ -12,7 +12,7 @@ use leasehold_compare::subject::{MAX_LEASES, REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::{DurationExt, MILLISECOND};
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
@@ -229,18 +229,11 @@ impl SubjectArgs {
             point,
         };
         let generator = Generator::of(self.sample()).filter(|_| self.file.is_none());
-        if stored.is_none() && generator.is_none() {
-            basis.scenario.cluster.tables = 0;
-        }
-        // Of all timings, only the tick and the lease interval must be valid, because they give the
-        // number of renewals per day.
-        let timings = &mut basis.scenario.timings;
-        timings.tick = timings.tick.max(MILLISECOND);
-        if timings.lease_interval.is_zero() {
-            return Err(given.error("lease-interval must be at least 1ms"));
-        }
         // Only the leases matter, so the nodes and their clocks need not be valid for a simulation.
         let mut scenario = basis.scenario.clone();
+        if stored.is_none() && generator.is_none() {
+            scenario.cluster.tables = 0;
+        }
         let defaults = Scenario::of_model(scenario.model, 1);
         scenario.timings = defaults.timings;
         scenario.failures = defaults.failures;

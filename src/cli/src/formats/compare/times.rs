@@ -5,13 +5,14 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
-use leasehold_compare::codec::CodecErrorKind;
+use leasehold_compare::codec::{CodecErrorKind, CodecTimes};
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::{Measurement, OnProgress, Timing};
+use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, print, print_json, rounded_time, warn};
+use crate::output::{CommandError, Table, print, print_json, rounded_time, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -90,6 +91,46 @@ pub(super) fn p99_text(timing: Timing) -> String {
     timing.p99.map_or("-".to_owned(), rounded_time)
 }
 
+/// A table with the shortest time, the median and the 99th percentile of each named measurement.
+/// `heading` is the title of the names.
+pub(super) fn time_table(heading: &str, rows: &[(String, Measurement)]) -> String {
+    let has_p99 = rows.iter().any(|(_, entry)| entry.encode.p99.is_some());
+    Table::of(rows)
+        .left(&format!("\n{heading}"), |(name, _)| name.clone())
+        .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
+        .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
+        .right("\np99", |(_, entry)| p99_text(entry.encode))
+        .only_if(has_p99)
+        .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
+        .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
+        .right("\np99", |(_, entry)| p99_text(entry.decode))
+        .only_if(has_p99)
+        .text()
+}
+
+/// The [`time_table`] that `--rounds` adds to a report which otherwise shows only medians. It
+/// begins with an empty line, and is left out if `rounds`, the value of that flag, is too low for a
+/// 99th percentile.
+pub(super) fn percentiles_text(
+    rounds: Option<u32>,
+    heading: &str,
+    rows: &[(String, Measurement)],
+) -> String {
+    if rounds.is_some_and(|rounds| rounds as usize >= MIN_SAMPLES_FOR_P99) {
+        format!("\n{}", time_table(heading, rows))
+    } else {
+        String::new()
+    }
+}
+
+/// The name and the figures of each codec that could be measured.
+pub(super) fn measurements(times: &CodecTimes) -> Vec<(String, Measurement)> {
+    let results = times.results.iter();
+    results
+        .filter_map(|codec| Some((codec.name.clone(), *codec.result.as_ref().ok()?)))
+        .collect()
+}
+
 /// Prints a JSON object of results, and adds the program's version, the date and the processor.
 #[allow(clippy::disallowed_methods, reason = "the date of a measurement")]
 pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
@@ -101,7 +142,7 @@ pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
 }
 
 /// The model of the processor, or its architecture where the system names no model.
-fn processor() -> String {
+pub(super) fn processor() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info
         .lines()

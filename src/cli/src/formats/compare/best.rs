@@ -1,0 +1,102 @@
+//! The sentences that sum up a sweep of `compare`: which of the shown formats is the smallest, and
+//! which are the fastest.
+
+use leasehold_compare::formats::FormatVariant;
+use leasehold_compare::timing::Measurement;
+use leasehold_format::codec::Format;
+
+use crate::formats::compare::results::MeasuredBatch;
+use crate::formats::compare::sweep::Point;
+use crate::output::against_naive;
+
+/// The saving of `compact`, and then a sentence each on the best format for size, for encoding and
+/// for decoding.
+pub(super) fn describe_best(batches: &[MeasuredBatch]) -> Vec<String> {
+    let sentence = |subject: &str, figure: fn(&Measurement) -> f64| {
+        let best = batches
+            .iter()
+            .filter_map(|batch| Some((batch.point, best_format(batch, figure)?)));
+        let names = describe_winners(&best.collect::<Vec<_>>())?;
+        Some(format!("{subject} is {names}."))
+    };
+    let sentences = [
+        describe_saving(batches),
+        sentence("The smallest format", |entry| entry.bytes as f64),
+        sentence("The fastest to encode", |entry| entry.encode.median),
+        sentence("The fastest to decode", |entry| entry.decode.median),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
+/// The name of the format in the default table that has the lowest figure.
+fn best_format(batch: &MeasuredBatch, figure: fn(&Measurement) -> f64) -> Option<String> {
+    let names = FormatVariant::COMPARED.map(FormatVariant::name).into_iter();
+    let figures = names.filter_map(|name| Some((figure(batch.overview.times.get(&name)?), name)));
+    let (_, name) = figures.min_by(|(a, _), (b, _)| a.total_cmp(b))?;
+    Some(name)
+}
+
+/// Names the best format, or each of them with its points if they differ. `None` without points.
+fn describe_winners(best: &[(Point, String)]) -> Option<String> {
+    let (first_point, first_name) = best.first()?;
+    let mut winners: Vec<(&str, Vec<String>)> = Vec::new();
+    for (point, name) in best {
+        match winners.iter_mut().find(|(winner, _)| winner == name) {
+            Some((_, points)) => points.push(point.text()),
+            None => winners.push((name, vec![point.text()])),
+        }
+    }
+    if winners.len() == 1 {
+        return Some(first_name.clone());
+    }
+    let parts: Vec<_> = winners
+        .iter()
+        .map(|(name, points)| {
+            format!(
+                "{name} with --{} {}",
+                first_point.flag(),
+                points.join(" or ")
+            )
+        })
+        .collect();
+    Some(parts.join(", and "))
+}
+
+/// The lowest and the highest saving of `compact`. `None` for a single batch, whose table or title
+/// has that figure.
+fn describe_saving(batches: &[MeasuredBatch]) -> Option<String> {
+    let mut sizes = Vec::new();
+    for batch in batches {
+        let compact = batch.overview.times.get(Format::Compact.name())?;
+        sizes.push((compact.bytes as u64, batch.overview.naive_bytes as u64));
+    }
+    let share = |(bytes, naive_bytes): &(u64, u64)| *bytes as f64 / *naive_bytes as f64;
+    sizes.sort_by(|a, b| share(b).total_cmp(&share(a)));
+    let [worst, .., best] = sizes[..] else {
+        return None;
+    };
+    let [worst, best] = [worst, best].map(|(bytes, naive_bytes)| against_naive(bytes, naive_bytes));
+    Some(if worst == best {
+        format!("In each batch, compact is {best}.")
+    } else {
+        format!("At best compact is {best}, and at worst {worst}.")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn points_are_named_only_if_their_best_formats_differ() {
+        let describe = |names: [&str; 3]| {
+            let points = [3, 12, 48].map(Point::Nodes).into_iter();
+            describe_winners(&points.zip(names.map(str::to_owned)).collect::<Vec<_>>()).unwrap()
+        };
+        assert_eq!(describe(["compact"; 3]), "compact");
+        assert_eq!(
+            describe(["naive", "compact", "naive"]),
+            "naive with --nodes 3 or 48, and compact with --nodes 12"
+        );
+    }
+}
