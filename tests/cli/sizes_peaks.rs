@@ -217,23 +217,18 @@ fn unusable_baseline_gets_an_error_that_says_why() {
     run(folder.path(), "long", "--for 30m --format columnar");
     let tables = stdout_of(&folder, 0, "sizes --data short --by table --json");
     fs::write(folder.path().join("tables.json"), tables).unwrap();
-    for (code, flags, expected) in [
+    for (flags, expected) in [
         (
-            1,
             "--baseline tables.json",
-            "tables.json: this is not the output of `leasehold sizes --json`",
+            "tables.json is not the output of `leasehold sizes --json`",
         ),
-        (1, "--baseline missing", "missing: "),
-        (
-            1,
-            "--baseline short --since 1m",
-            "no elapsed time in common",
-        ),
-        (2, "--baseline long --by 1s", "at most 1,000 intervals"),
-        (2, "--fail-above 5", "--baseline"),
-        (2, "--baseline short --by table", "those of one batch"),
+        ("--baseline missing", "missing: "),
+        ("--baseline short --since 1m", "no elapsed time in common"),
+        ("--baseline long --by 1s", "at most 1,000 intervals"),
+        ("--fail-above 5", "--baseline"),
+        ("--baseline short --by table", "those of one batch"),
     ] {
-        let error = stderr_of(&folder, code, &format!("sizes --data long {flags}"));
+        let error = stderr_of(&folder, 2, &format!("sizes --data long {flags}"));
         assert!(error.contains(expected), "{flags}: {error}");
     }
 }

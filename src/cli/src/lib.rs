@@ -15,8 +15,10 @@
 #![warn(unreachable_pub)]
 
 mod args;
+mod axis;
 mod backup;
 mod backup_contents;
+mod baseline_file;
 mod basis;
 mod build_info;
 mod check;

@@ -13,11 +13,11 @@ use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::time::{DurationExt, as_micros};
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
+use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use leasehold_stores::etcd_options::EtcdOptions;
 use leasehold_stores::files::create_private_directory;
-use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use leasehold_metadata::percentile::percentile;
 use leasehold_text::numbers::factor;
 
 use crate::page_faults;
@@ -140,7 +141,7 @@ fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
         return Some(Interference::Preempted { cpu_share });
     }
     elapsed.sort_unstable();
-    let median = elapsed.get(elapsed.len() / 2)?;
+    let median = percentile(&elapsed, 50)?;
     let slowdown = median.div_duration_f64(*elapsed.first()?);
     (slowdown > MAX_SLOWDOWN).then_some(Interference::Uneven { slowdown })
 }

@@ -7,7 +7,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
+use leasehold_metadata::percentile::{MIN_SAMPLES_FOR_P99, percentile};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
@@ -64,12 +64,11 @@ pub struct Timing {
 impl Timing {
     fn of(mut samples: Vec<f64>) -> Self {
         samples.sort_by(f64::total_cmp);
-        let at = |index: usize| samples.get(index).copied().unwrap_or_default();
+        let at = |percent| percentile(&samples, percent).unwrap_or_default();
         Self {
             min: at(0),
-            median: at(samples.len() / 2),
-            p99: (samples.len() >= MIN_SAMPLES_FOR_P99)
-                .then(|| at((samples.len() * 99).div_ceil(100) - 1)),
+            median: at(50),
+            p99: (samples.len() >= MIN_SAMPLES_FOR_P99).then(|| at(99)),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use leasehold_text::numbers::MIN_SAMPLES_FOR_P99;
+use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 
 use crate::status::{CommitTimes, Percentiles};
 
@@ -14,18 +14,19 @@ const SIGNIFICANT_DIGITS: u8 = 2;
 /// The upper limit of the histograms. Longer times are recorded as this value.
 const MAX_TIME: Duration = Duration::from_secs(3_600);
 
-/// The distributions behind the [`CommitTimes`], in nanoseconds.
+/// The distributions behind the [`CommitTimes`].
 pub(crate) struct CommitHistograms {
-    encode: Histogram<u64>,
-    store: Histogram<u64>,
+    encode: Times,
+    store: Times,
     has_simulated_delays: bool,
 }
 
 impl CommitHistograms {
     #[expect(clippy::expect_used, reason = "the limits are constants")]
     pub(crate) fn new() -> Self {
-        let empty = Histogram::new_with_max(nanos(MAX_TIME), SIGNIFICANT_DIGITS)
+        let histogram = Histogram::new_with_max(nanos(MAX_TIME), SIGNIFICANT_DIGITS)
             .expect("the limits are valid");
+        let empty = Times { histogram, max: 0 };
         Self {
             encode: empty.clone(),
             store: empty,
@@ -40,17 +41,17 @@ impl CommitHistograms {
         store_time: Duration,
         has_simulated_delay: bool,
     ) {
-        self.encode.saturating_record(nanos(encode_time));
-        self.store.saturating_record(nanos(store_time));
+        self.encode.add(encode_time);
+        self.store.add(store_time);
         self.has_simulated_delays |= has_simulated_delay;
     }
 
     /// The percentiles of all commits so far, or `None` before the first commit.
     pub(crate) fn times(&self, is_sync_deferred: bool) -> Option<CommitTimes> {
-        (!self.store.is_empty()).then(|| CommitTimes {
-            commits: self.store.len(),
-            encode_us: percentiles(&self.encode),
-            store_us: percentiles(&self.store),
+        (!self.store.histogram.is_empty()).then(|| CommitTimes {
+            commits: self.store.histogram.len(),
+            encode_us: self.encode.percentiles(),
+            store_us: self.store.percentiles(),
             is_sync_deferred,
             has_simulated_delays: self.has_simulated_delays,
         })
@@ -61,12 +62,30 @@ fn nanos(time: Duration) -> u64 {
     time.min(MAX_TIME).as_nanos() as u64
 }
 
-fn percentiles(histogram: &Histogram<u64>) -> Percentiles {
-    let micros =
-        |quantile| histogram.median_equivalent(histogram.value_at_quantile(quantile)) as f64 / 1e3;
-    Percentiles {
-        median: micros(0.5),
-        p99: (histogram.len() >= MIN_SAMPLES_FOR_P99 as u64).then(|| micros(0.99)),
+/// The times of one step of the commits, in nanoseconds.
+#[derive(Clone)]
+struct Times {
+    histogram: Histogram<u64>,
+    /// The histogram rounds, so its percentiles could otherwise exceed every measured time.
+    max: u64,
+}
+
+impl Times {
+    fn add(&mut self, time: Duration) {
+        self.histogram.saturating_record(nanos(time));
+        self.max = self.max.max(nanos(time));
+    }
+
+    fn percentiles(&self) -> Percentiles {
+        let histogram = &self.histogram;
+        let micros = |quantile| {
+            let rounded = histogram.median_equivalent(histogram.value_at_quantile(quantile));
+            rounded.min(self.max) as f64 / 1e3
+        };
+        Percentiles {
+            median: micros(0.5),
+            p99: (histogram.len() >= MIN_SAMPLES_FOR_P99 as u64).then(|| micros(0.99)),
+        }
     }
 }
 

@@ -2,7 +2,6 @@
 //! them in the same way.
 
 use leasehold_metadata::counted::count;
-pub use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 
 /// Two figures count as equal if the larger one is less than this multiple of the smaller one.
 const MIN_RATIO: f64 = 1.05;

@@ -35,19 +35,22 @@ const STEPS: u32 = 200;
 /// also of buckets.
 const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET.as_millis() as f64;
 
+/// The typical bytes in which size records keep the times of the commits of 10 minutes.
+const COMMIT_TIMES_BYTES: f64 = 165.0;
+
 /// The typical bytes for the time and the revision of one size record in a *pack*, the stored value
 /// that combines the old size records of 10 minutes.
 const PACKED_SIZE_RECORD_BYTES: f64 = 5.0;
 
 /// The typical fixed bytes of a *pack*, the stored value that combines the old size records of 10
-/// minutes: its key, its header and three complete size records. The estimate assumes that all
-/// other size records repeat the preceding one, so that the pack stores only their time and
-/// revision.
-const PACK_BYTES: f64 = 110.0;
+/// minutes: its key, its header, three complete size records and the times of commits. The estimate
+/// assumes that all other size records repeat the preceding one, so that the pack stores only their
+/// time and revision.
+const PACK_BYTES: f64 = 110.0 + COMMIT_TIMES_BYTES;
 
 /// The typical bytes of a *bucket* with its key. A bucket is the stored value that keeps only the
-/// sums of the size records of 10 minutes.
-const BUCKET_BYTES: f64 = 150.0;
+/// sums and peaks of the size records of 10 minutes, and the times of their commits.
+const BUCKET_BYTES: f64 = 210.0 + COMMIT_TIMES_BYTES;
 
 /// The bytes that a cluster writes to its store during a period, split into the leases and
 /// everything else.
@@ -308,6 +311,7 @@ impl<'a> Volume<'a> {
         let rates = self.rates;
         let versions = rates.cluster_records * time / DAY_SECONDS;
         let mut bytes = rates.batches * self.transaction_bytes
+            + PACKS_PER_DAY * COMMIT_TIMES_BYTES
             + rates.heartbeats * HEARTBEAT_BYTES as f64
             + rates.cluster_records * self.growth.cluster_record.after(versions);
         if time > self.retain() {

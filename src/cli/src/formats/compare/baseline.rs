@@ -7,10 +7,9 @@ use std::path::Path;
 
 use leasehold_compare::subject::Subject;
 use leasehold_compare::timing::{Measurement, Timing};
-use leasehold_format::bom::strip_bom;
-use leasehold_text::characters::to_utf8;
 use serde::Deserialize;
 
+use crate::baseline_file;
 use crate::formats::compare::renewals::delta_name;
 use crate::formats::compare::sweep::Point;
 use crate::input::Input;
@@ -79,30 +78,16 @@ struct SavedTime {
 }
 
 impl Baseline {
-    /// Reads a file, or standard input for `-`. Its errors are usage errors, so that a script can
-    /// tell them from an exceeded threshold.
+    /// Reads a file, or standard input for `-`.
     pub(crate) fn read(path: &Path) -> Result<Self, CommandError> {
-        let input = Input::new(path.to_owned());
-        let file = input.name();
-        let bytes = input
-            .read()
-            .map_err(|error| CommandError::Usage(format!("--baseline: {}", error.message())))?;
+        let file = Input::new(path.to_owned()).name();
         let refuse = |why: &str| {
             CommandError::Usage(format!(
                 "--baseline {file} is not a saved comparison of the formats ({why}): save one with `leasehold compare --json`, without --steps, --exchange or --sketches"
             ))
         };
-        // The position and the kind of an error are enough, whereas its message can quote a long
-        // value.
         let baseline: Self =
-            serde_json::from_slice(strip_bom(&to_utf8(&bytes))).map_err(|error| {
-                let problem = if error.is_data() {
-                    "a missing or wrong field"
-                } else {
-                    "invalid JSON"
-                };
-                refuse(&format!("{problem} in line {}", error.line()))
-            })?;
+            baseline_file::read(path, |json| serde_json::from_slice(json), refuse)?;
         let mut formats = baseline.formats.iter().chain(&baseline.results).peekable();
         if formats.peek().is_none() {
             return Err(refuse("it has no results"));

@@ -287,10 +287,10 @@ impl Sizes {
         range: SizeRequest,
     ) -> Result<(), CommandError> {
         let baseline = Run::open(path)?.ok_or_else(|| {
-            CommandError::with_context(path.display(), "the baseline has no batches")
+            CommandError::Usage(format!("--baseline {} has no batches", path.display()))
         })?;
         let current = Run::of_store(source, range.since, range.until)?.ok_or_else(|| {
-            CommandError::Failed(
+            CommandError::Usage(
                 "no batch is stored in this range, so there is nothing to compare".to_owned(),
             )
         })?;

@@ -7,6 +7,7 @@ use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
 
+use crate::axis::Axis;
 use crate::output::{bytes, rounded_micros, utc_seconds};
 use crate::page::{Page, escape, table_row, y_tick};
 use crate::query::sizes::peaks::{self, LIST_HEADER, size};
@@ -18,6 +19,9 @@ pub(super) const MAX_BUCKETS: u64 = 200;
 
 /// The number of listed batches, unless `--largest` gives it.
 pub(super) const LISTED_BATCHES: usize = 10;
+
+/// The most steps between the ticks of a vertical axis.
+const MAX_STEPS: f64 = 5.0;
 
 /// Makes the page of a report that has at least one batch, and lists up to `listed` of them.
 pub(super) fn to_html(report: &SizeReport, listed: usize) -> String {
@@ -208,8 +212,7 @@ impl TimeAxis {
 /// An SVG chart of values over time, while it is drawn.
 struct Chart {
     time_axis: TimeAxis,
-    /// The value at the upper edge.
-    top: f64,
+    value_axis: Axis,
     svg: String,
 }
 
@@ -218,10 +221,10 @@ impl Chart {
     fn new(time_axis: TimeAxis, highest: f64, label: fn(f64) -> String) -> Self {
         let mut chart = Self {
             time_axis,
-            top: 1.05 * highest.max(1.0),
+            value_axis: Axis::between(0.0, highest.max(MAX_STEPS), MAX_STEPS),
             svg: "<svg role='img'>".to_owned(),
         };
-        for tick in ticks(chart.top) {
+        for tick in chart.value_axis.ticks() {
             let label = if tick == 0.0 {
                 "0".to_owned()
             } else {
@@ -241,7 +244,7 @@ impl Chart {
 
     /// The position of a value, in percent from the top.
     fn height(&self, value: f64) -> f64 {
-        100.0 - 100.0 * value / self.top
+        100.0 - 100.0 * self.value_axis.share(value)
     }
 
     fn add_bar(&mut self, bucket: &SizeBucket, value: f64, tooltip: &str) {
@@ -280,16 +283,4 @@ impl Chart {
             entries.collect::<String>()
         )
     }
-}
-
-fn ticks(max: f64) -> impl Iterator<Item = f64> {
-    let power = 10_f64.powf((max / 6.0).max(1.0).log10().floor());
-    let step = [1.0, 2.0, 5.0]
-        .into_iter()
-        .find(|factor| 6.0 * factor * power > max)
-        .unwrap_or(10.0)
-        * power;
-    (0..6)
-        .map(move |index| f64::from(index) * step)
-        .filter(move |tick| *tick <= max)
 }

@@ -75,18 +75,21 @@ impl StoreQuery for BatchesQuery {
 
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
         let (since, until) = resolve_time_range(store, self.since, self.until)?;
-        if let (Some(since), None) = (since, self.last) {
-            let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
-            return Ok(Batches {
-                next: next.map(ClusterTime::millis),
-                ..Batches::from(rows)
-            });
-        }
-        let last = self
-            .last
-            .map_or(DEFAULT_ROWS, NonZeroUsize::get)
-            .min(MAX_ROWS);
-        Ok(sizes::read(store, since.unwrap_or(ClusterTime::ZERO), until, Some(last))?.into())
+        let (rows, next) = if let (Some(since), None) = (since, self.last) {
+            sizes::read_page(store, since, until, MAX_ROWS)?
+        } else {
+            let since = since.unwrap_or(ClusterTime::ZERO);
+            let last = self.last.map_or(DEFAULT_ROWS, NonZeroUsize::get);
+            (
+                sizes::read(store, since, until, Some(last.min(MAX_ROWS)))?,
+                None,
+            )
+        };
+        Ok(Batches {
+            summary: sizes::summarize(store, &rows)?,
+            rows,
+            next: next.map(ClusterTime::millis),
+        })
     }
 }
 
@@ -96,8 +99,11 @@ pub(crate) async fn list(
     State(app): State<App>,
     Query(query): Query<BatchesQuery>,
 ) -> Result<Response, ApiError> {
-    app.respond_json(move |view| query.answer(&**view.store()))
-        .await
+    app.respond_json(move |view| {
+        let _pin = view.history_pins().pin(&**view.store())?;
+        query.answer(&**view.store())
+    })
+    .await
 }
 
 /// `GET /v1/formats`

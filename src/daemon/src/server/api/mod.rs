@@ -140,16 +140,6 @@ pub struct Batches {
     pub next: Option<u64>,
 }
 
-impl From<Vec<SizeRecord>> for Batches {
-    fn from(rows: Vec<SizeRecord>) -> Self {
-        Self {
-            summary: SizeSummary::of(&rows),
-            rows,
-            next: None,
-        }
-    }
-}
-
 /// `GET /v1/leases`
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Leases {

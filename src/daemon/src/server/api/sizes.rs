@@ -46,6 +46,7 @@ pub struct SizesQuery {
     /// Default: 100.
     pub max_buckets: Option<NonZeroU64>,
     /// Also lists this number of the largest batches, at most 10,000.
+    #[schemars(range(max = MAX_LARGEST))]
     pub largest: Option<NonZeroUsize>,
 }
 

@@ -52,7 +52,7 @@ pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
 pub use crate::records::sizes::read::{read, read_page};
 pub use crate::records::sizes::report::{
     BucketWidth, DamagedRange, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket,
-    SizeReport, SizeRequest, round_width,
+    SizeReport, SizeRequest, round_width, summarize,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::SizeRecord;

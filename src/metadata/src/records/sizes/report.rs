@@ -24,6 +24,7 @@ use crate::records::sizes::explanation::ExplainedBatch;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::parts::{Part, first_time, for_each_part};
 use crate::records::sizes::peaks::Peak;
+use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
 
@@ -267,6 +268,27 @@ impl SizeReport {
             damaged: reader.damaged,
         })
     }
+}
+
+/// The summary that a report would give of these successive size records. It reads the outages and
+/// the times of commits from the store. May block.
+///
+/// # Errors
+/// If the store can't be read.
+pub fn summarize(
+    store: &dyn Metastorage,
+    size_records: &[SizeRecord],
+) -> Result<SizeSummary, StoreError> {
+    let sums = SizeSums::of(size_records);
+    if sums.batches == 0 {
+        return Ok(SizeSummary::default());
+    }
+    let mut commits = read_later_commits(store, store.revision()?, sums.last.time)?;
+    commits.extend(size_records.iter().flat_map(SizeRecord::commits));
+    Ok(SizeSummary {
+        commits: commit_figures(&sums, &commits::sorted(commits)),
+        ..SizeSummary::new(&sums, &read_outages(store, &sums)?)
+    })
 }
 
 /// The outages in the time of some batches, ordered by their start.

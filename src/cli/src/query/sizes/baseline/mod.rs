@@ -11,7 +11,7 @@ use leasehold_metadata::records::sizes::round_width;
 use serde::Serialize;
 
 use crate::args::threshold::Threshold;
-use crate::output::{CommandError, count, short_duration};
+use crate::output::{CommandError, count};
 use crate::query::sizes::baseline::run::{Distribution, Figures, Run};
 
 /// Maximum number of intervals, because each takes a query of both stores.
@@ -58,7 +58,7 @@ impl Comparison {
         let from = baseline.period.start.max(current.period.start);
         let to = baseline.period.end.min(current.period.end);
         if from >= to {
-            return Err(CommandError::Failed(format!(
+            return Err(CommandError::Usage(format!(
                 "the runs have no elapsed time in common: the baseline has {}, and this range has \
                  {}. Choose another range, or a longer baseline",
                 describe_period(&baseline.period),
@@ -137,9 +137,29 @@ impl Comparison {
 }
 
 fn describe_period(period: &Range<Duration>) -> String {
-    let time = |elapsed: Duration| match elapsed.as_secs_f64().round() as u64 {
-        0 => "0s".to_owned(),
-        seconds => short_duration(Duration::from_secs(seconds)),
-    };
-    format!("{} to {}", time(period.start), time(period.end))
+    format!(
+        "{} to {}",
+        elapsed_text(period.start),
+        elapsed_text(period.end)
+    )
+}
+
+/// An elapsed time in whole seconds, such as `1d 12h 30s`.
+fn elapsed_text(elapsed: Duration) -> String {
+    let seconds = elapsed.as_secs();
+    let units = [
+        (seconds / 86_400, "d"),
+        (seconds / 3_600 % 24, "h"),
+        (seconds / 60 % 60, "m"),
+        (seconds % 60, "s"),
+    ];
+    let used = units.into_iter().filter(|(number, _)| *number > 0);
+    let parts: Vec<_> = used
+        .map(|(number, unit)| format!("{number}{unit}"))
+        .collect();
+    if parts.is_empty() {
+        "0s".to_owned()
+    } else {
+        parts.join(" ")
+    }
 }

@@ -7,13 +7,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_format::bom::strip_bom;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::records::sizes::{BucketWidth, SizeBucket, SizeRequest, SizeSummary};
 use leasehold_text::size_records::SavedSizes;
 use serde::Serialize;
 
-use crate::input::Input;
+use crate::baseline_file;
 use crate::output::CommandError;
 use crate::query::{Source, open_data};
 
@@ -89,15 +88,18 @@ impl Run {
     /// Opens a data directory, or reads a saved `sizes --json`. `None` if it has no batches.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, CommandError> {
         if path.is_dir() {
-            return Self::of_store(open_data(path)?, ClusterTime::ZERO, None);
-        }
-        let input = Input::new(path.to_owned());
-        let saved = SavedSizes::parse(strip_bom(&input.read()?)).map_err(|error| {
-            let why = format!(
-                "this is not the output of `leasehold sizes --json` ({error}). Give such a file, \
-                 or a data directory"
+            return Self::of_store(
+                open_data(path).map_err(baseline_file::unusable)?,
+                ClusterTime::ZERO,
+                None,
             );
-            CommandError::with_context(input.name(), why)
+        }
+        let saved = baseline_file::read(path, SavedSizes::parse, |why| {
+            CommandError::Usage(format!(
+                "--baseline {} is not the output of `leasehold sizes --json` ({why}): give such a \
+                 file, without --by table or --baseline, or give a data directory",
+                path.display()
+            ))
         })?;
         let Some(times) = times_of(&saved.summary) else {
             return Ok(None);

@@ -6,7 +6,7 @@ use leasehold_format::model::time::DurationExt;
 
 use crate::output::{Table, count, decimal, table, wrapped_text};
 use crate::query::sizes::baseline::run::Figures;
-use crate::query::sizes::baseline::{Comparison, Totals, describe_period};
+use crate::query::sizes::baseline::{Comparison, Totals, describe_period, elapsed_text};
 use crate::query::sizes::peaks::{estimate_mark, size};
 
 /// A figure of one run, as it is compared and shown.
@@ -100,7 +100,7 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
     });
     let totals = table(&["", "baseline", "this run", "change"], rows);
     let intervals = Table::of(&comparison.intervals)
-        .left("\nelapsed", |row| describe_period(&(row.from..row.to)))
+        .left("\nfrom", |row| elapsed_text(row.from))
         .right("stored in\nbaseline", |row| stored(&row.baseline).text())
         .right("\nchange", |row| {
             change(stored(&row.baseline).value, stored(&row.current).value)
