@@ -142,7 +142,6 @@ documents! {
     planning: "docs/PLANNING.md",
     #[ignore = "slow"]
     simulation: "docs/SIMULATION.md",
-    #[ignore = "slow"]
     sizes: "docs/SIZES.md",
     store: "docs/STORE.md",
 }
