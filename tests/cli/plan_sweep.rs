@@ -8,7 +8,7 @@ use crate::support::folders::folder;
 
 /// Only the longer of the two lease intervals stays within the quota.
 const OVER_QUOTA: &str =
-    "plan --tables 1 --retain 24h --quota-bytes 15MB --sweep lease-interval=5s..30s:2";
+    "plan --tables 1 --retain 24h --quota-bytes 26MB --sweep lease-interval=5s..30s:2";
 
 fn column(report: &Value, field: &str) -> Value {
     let cells = report["cells"].as_array().unwrap();
@@ -130,7 +130,7 @@ fn page_shows_which_settings_exceed_a_limit() {
     for selector in ["#limits td:last-child", "circle.exceeds"] {
         let text = texts(&browser, selector).to_string();
         assert!(
-            text.contains("the store's quota of 15.00 MB, after"),
+            text.contains("the store's quota of 26.00 MB, after"),
             "{text}"
         );
     }

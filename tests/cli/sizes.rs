@@ -120,7 +120,7 @@ fn buckets_and_rows_cover_merged_history() {
     );
     for (flags, expected) in [
         ("--revision 5", "add --by table"),
-        ("--by table --last 1", "those of one batch"),
+        ("--by table --largest 1", "those of one batch"),
         ("table/1/0", "like table/7"),
         ("--by 0", "at least 1s"),
         ("--by 1ms", "at least 1s"),

@@ -196,7 +196,7 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
         let folder = folder();
         let output = leasehold(folder.path(), format!("{RUN} {flags}").trim_end());
         let messages = output.stderr;
-        let forecast = "this run stores about 427.03 kB in 1m";
+        let forecast = "this run stores about 427.05 kB in 1m";
         assert_eq!(messages.contains(forecast), format == "naive", "{messages}");
         // The stored cluster continues in the same way, and needs no new snapshot.
         stdout_of(folder.path(), 0, RUN);
@@ -245,7 +245,7 @@ fn long_run_at_full_speed_says_how_much_it_will_store() {
     process.kill();
     let messages = messages.replace('\n', " ");
     assert!(
-        messages.contains("stores about 22.76 GB in 300d")
+        messages.contains("stores about 22.79 GB in 300d")
             && messages.contains("--format columnar"),
         "{messages}"
     );

@@ -100,12 +100,21 @@ fn samples_are_canonical(decoder: &Decoder) {
 
 fn prefixes_are_refused(decoder: &Decoder) {
     for sample in &decoder.samples {
-        for length in 0..sample.len() {
-            let accepted = decoder.accepts_changed(sample[..length].to_vec());
-            // With a correct checksum, the prefix of a packet is a packet with a shorter body.
-            let allowed = decoder.correct_checksum.is_some();
-            assert!(!accepted || allowed, "{}: {length} bytes", decoder.name);
-        }
+        let is_accepted = |length: &usize| decoder.accepts_changed(sample[..*length].to_vec());
+        let accepted: Vec<_> = (0..sample.len()).filter(is_accepted).collect();
+        // With a correct checksum, the prefix of a packet is a packet with a shorter body.
+        let is_packet = decoder.correct_checksum.is_some();
+        // These samples have no checksum, and are also valid without their last added fields.
+        let max_accepted = match decoder.name {
+            "size record" => 2,
+            "size bucket" => 1,
+            _ => 0,
+        };
+        assert!(
+            accepted.len() <= max_accepted || is_packet,
+            "{}: {accepted:?} bytes",
+            decoder.name
+        );
     }
 }
 

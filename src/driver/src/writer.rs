@@ -206,9 +206,9 @@ impl BatchWriter {
             substitute: storage.substitute(),
             cause: plan.cause,
             naive_bytes: self.naive_bytes_after(stored, &plan),
-            facts,
         };
-        let write = next.into_write(details);
+        let mut write = next.into_write(details);
+        write.facts = facts;
         self.snapshot_requested = false;
         self.pending = Some(plan);
         self.first_unstored.get_or_insert(SentWrite {

@@ -13,8 +13,8 @@ use crate::output::bytes;
 use crate::page::{Page, escape, table_row};
 use crate::plan::chart::{self, Dot};
 use crate::plan::report::{in_seconds, percent};
-use crate::plan::sweep::{errors, recommendation, value_text};
-use crate::plan::verdict::{TIGHT, describe_exceeded};
+use crate::plan::sweep::{TIGHT, errors, recommendation, value_text};
+use crate::plan::verdict::describe_exceeded;
 
 const LIMIT_LEGEND: &str = "<li><i class='exceeds'></i>Striped, or a point with a red ring: a limit is exceeded within a year, so the setting is not recommended.</li>";
 

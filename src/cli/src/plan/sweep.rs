@@ -15,7 +15,9 @@ use serde_json::{Value, json};
 use crate::basis::{Basis, SIMULATED};
 use crate::output::{CommandError, Table, bytes, count, paragraph, table};
 use crate::plan::report::{self, heading, in_seconds, short_time};
-use crate::plan::verdict::TIGHT;
+
+/// Why a margin is [tight](Verdict::Tight).
+pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
 /// The width of a standard terminal. A wider table is split into several.
 const MAX_WIDTH: usize = 80;

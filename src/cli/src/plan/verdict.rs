@@ -19,11 +19,8 @@ use crate::output::{bytes, count, counted, paragraph};
 use crate::plan::report::{
     MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent,
 };
-use crate::plan::sweep::{noun, value_text};
+use crate::plan::sweep::{TIGHT, noun, value_text};
 use crate::stored_text::describe_storage;
-
-/// Why a margin is [tight](Verdict::Tight).
-pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
 const UNFIT_FORMAT: &str = "The chosen format can NOT store these leases.";
 

@@ -200,7 +200,7 @@ fn complete(schema: &mut Schema) {
         schema.remove("default");
     }
     let format = schema.get("format").and_then(Value::as_str);
-    if matches!(format, Some("uint" | "uint64")) {
+    if matches!(format, Some("uint" | "uint64")) && schema.get("maximum").is_none() {
         schema.insert("maximum".to_owned(), u64::MAX.into());
     }
 }

@@ -13,7 +13,6 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_metadata::catalog::timings::Waits;
-use leasehold_metadata::records::facts::BatchFacts;
 use leasehold_metadata::records::request::{BatchWrite, Epoch, RecordKind, WriteCause};
 use leasehold_metastorage::store::Revision;
 
@@ -34,7 +33,7 @@ pub(crate) struct NextBatch {
 
 /// The part of a write that the ledger does not decide: the encoding, and what is stored with the
 /// batch. [`BatchWrite`] describes the fields.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteDetails {
     pub waits: Option<Waits>,
     pub record_kind: RecordKind,
@@ -42,7 +41,6 @@ pub(crate) struct WriteDetails {
     pub substitute: Format,
     pub cause: WriteCause,
     pub naive_bytes: u64,
-    pub facts: BatchFacts,
 }
 
 impl NextBatch {
@@ -78,7 +76,7 @@ impl NextBatch {
             substitute: details.substitute,
             cause: details.cause,
             naive_bytes: details.naive_bytes,
-            facts: details.facts,
+            facts: Default::default(),
         }
     }
 }

@@ -2,20 +2,20 @@
 //! which are the fastest.
 
 use leasehold_compare::formats::FormatVariant;
+use leasehold_compare::overview::Overview;
 use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::Format;
 
-use crate::formats::compare::results::MeasuredBatch;
 use crate::formats::compare::sweep::Point;
 use crate::output::against_naive;
 
 /// The saving of `compact`, and then a sentence each on the best format for size, for encoding and
 /// for decoding.
-pub(super) fn describe_best(batches: &[MeasuredBatch]) -> Vec<String> {
+pub(super) fn describe_best(batches: &[(Point, &Overview)]) -> Vec<String> {
     let sentence = |subject: &str, figure: fn(&Measurement) -> f64| {
         let best = batches
             .iter()
-            .filter_map(|batch| Some((batch.point, best_format(batch, figure)?)));
+            .filter_map(|(point, overview)| Some((*point, best_format(overview, figure)?)));
         let names = describe_winners(&best.collect::<Vec<_>>())?;
         Some(format!("{subject} is {names}."))
     };
@@ -29,9 +29,9 @@ pub(super) fn describe_best(batches: &[MeasuredBatch]) -> Vec<String> {
 }
 
 /// The name of the format in the default table that has the lowest figure.
-fn best_format(batch: &MeasuredBatch, figure: fn(&Measurement) -> f64) -> Option<String> {
+fn best_format(overview: &Overview, figure: fn(&Measurement) -> f64) -> Option<String> {
     let names = FormatVariant::COMPARED.map(FormatVariant::name).into_iter();
-    let figures = names.filter_map(|name| Some((figure(batch.overview.times.get(&name)?), name)));
+    let figures = names.filter_map(|name| Some((figure(overview.times.get(&name)?), name)));
     let (_, name) = figures.min_by(|(a, _), (b, _)| a.total_cmp(b))?;
     Some(name)
 }
@@ -64,11 +64,11 @@ fn describe_winners(best: &[(Point, String)]) -> Option<String> {
 
 /// The lowest and the highest saving of `compact`. `None` for a single batch, whose table or title
 /// has that figure.
-fn describe_saving(batches: &[MeasuredBatch]) -> Option<String> {
+fn describe_saving(batches: &[(Point, &Overview)]) -> Option<String> {
     let mut sizes = Vec::new();
-    for batch in batches {
-        let compact = batch.overview.times.get(Format::Compact.name())?;
-        sizes.push((compact.bytes as u64, batch.overview.naive_bytes as u64));
+    for (_, overview) in batches {
+        let compact = overview.times.get(Format::Compact.name())?;
+        sizes.push((compact.bytes as u64, overview.naive_bytes as u64));
     }
     let share = |(bytes, naive_bytes): &(u64, u64)| *bytes as f64 / *naive_bytes as f64;
     sizes.sort_by(|a, b| share(b).total_cmp(&share(a)));

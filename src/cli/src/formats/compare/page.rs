@@ -4,7 +4,6 @@ use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
 use leasehold_format::codec::Format;
 
-use crate::formats::compare::best::describe_best;
 use crate::formats::compare::results::{MeasuredBatch, Results};
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::{busy_warning, page_fault_warning};
@@ -60,7 +59,7 @@ pub(super) fn to_html(results: &Results) -> String {
             results.description
         )],
     };
-    lines.extend(describe_best(&results.batches));
+    lines.extend(results.describe_best());
     if results.batches.len() > 1 {
         lines.extend(results.age_note.clone());
     }

@@ -53,6 +53,15 @@ impl MeasuredBatch {
 }
 
 impl Results {
+    /// The sentences that name the best formats.
+    pub(crate) fn describe_best(&self) -> Vec<String> {
+        let batches = self
+            .batches
+            .iter()
+            .map(|batch| (batch.point, &batch.overview));
+        describe_best(&batches.collect::<Vec<_>>())
+    }
+
     pub(crate) fn add(&mut self, subject: &Subject, point: Option<Point>, times: CodecTimes) {
         self.name = subject.name().to_owned();
         self.description = subject.description().to_owned();
@@ -149,7 +158,7 @@ impl Results {
             text += &format!("{}:\n{}{percentiles}\n", batch.describe(), overview.table());
         }
         let notes = self.age_note.iter().cloned().chain(self.notes());
-        for sentence in notes.chain(describe_best(&self.batches)) {
+        for sentence in notes.chain(self.describe_best()) {
             text += &paragraph(&sentence);
         }
         text
