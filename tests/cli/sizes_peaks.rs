@@ -34,23 +34,23 @@ fn largest_batch_has_its_true_cause_also_after_merging() {
     let cases = [
         (
             "create-tables+count+8",
-            "200 new leases were not accepted yet, after 8 tables were created. This was during create-tables.",
+            "200 new leases were not accepted yet, after 8 tables were created. Recent operation: create-tables.",
         ),
         (
             "crash-node+node2",
-            "because node2 was down. This was during crash-node and outage 1 (node-lost).",
+            "because node2 was down. This was during outage 1 (node-lost). Recent operation: crash-node.",
         ),
         (
             "rolling-restart",
-            "was stopping. This was during rolling-restart.",
+            "was stopping. Recent operation: rolling-restart.",
         ),
         (
             "drain-node+node3",
-            "because node3 was being drained. This was during drain-node.",
+            "because node3 was being drained. Recent operation: drain-node.",
         ),
         (
             "resign+node1+count+50",
-            "because node1 was giving up leases. This was during resign.",
+            "because node1 was giving up leases. Recent operation: resign.",
         ),
     ];
     for (index, (operation, cause)) in cases.into_iter().enumerate() {
@@ -207,6 +207,66 @@ fn baseline_is_aligned_by_elapsed_time_in_each_of_its_forms() {
         &folder,
         0,
         "sizes --data before --baseline after --fail-above 1",
+    );
+}
+
+#[test]
+fn baseline_is_not_judged_by_a_share_of_a_sum_that_has_a_later_peak() {
+    let folder = folder_with_short_retention();
+    run(
+        folder.path(),
+        "long",
+        "--for 70m --config short.toml --do create-tables+count+400+at+36m",
+    );
+    run(folder.path(), "half", "--for 35m");
+    run(folder.path(), "short", "--for 20s");
+    for flags in ["--data long --baseline half", "--data half --baseline long"] {
+        let compared = sizes(&folder, &format!("{flags} --fail-above 2%"));
+        for figure in ["batches", "record_bytes", "largest_bytes"] {
+            let [old, new] =
+                ["baseline", "current"].map(|run| compared[run][figure].as_f64().unwrap());
+            assert!((new / old - 1.0).abs() < 0.01, "{figure}: {compared}");
+        }
+        assert!(compared["to_ms"].as_u64() > Some(24 * 60_000), "{compared}");
+    }
+    let saved = stdout_of(&folder, 0, "sizes --data long --by 10000d --json");
+    fs::write(folder.path().join("one-sum.json"), saved).unwrap();
+    let error = stderr_of(&folder, 2, "sizes --data short --baseline one-sum.json");
+    assert!(error.contains("can't be compared"), "{error}");
+}
+
+#[test]
+fn replaced_leases_do_not_get_the_reason_of_others_that_are_ending() {
+    let folder = folder();
+    run(
+        folder.path(),
+        "d",
+        "--nodes 5 --for 90s --format columnar --do resign+node1+count+100+at+1m",
+    );
+    let report = sizes(&folder, "--data d --since 40s --largest 20");
+    let mut batches = report["largest"].as_array().unwrap().clone();
+    batches.sort_by_key(|batch| batch["revision"].as_u64());
+    let explanations: Vec<_> = batches
+        .iter()
+        .map(|batch| batch["explanation"].as_str().unwrap())
+        .collect();
+    let first_with = |words| {
+        explanations
+            .iter()
+            .find(|text| text.contains(words))
+            .unwrap()
+    };
+    assert!(
+        first_with("not renewed").contains("giving up"),
+        "{explanations:#?}"
+    );
+    assert!(
+        first_with("replaced").starts_with("100 leases"),
+        "{explanations:#?}"
+    );
+    assert!(
+        !first_with("replaced").contains("balance"),
+        "{explanations:#?}"
     );
 }
 

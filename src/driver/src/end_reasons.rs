@@ -4,67 +4,64 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::row::Row;
-use leasehold_metadata::records::facts::{BatchFacts, EndReason};
+use leasehold_metadata::records::facts::EndReason;
 
 use crate::renewal::RenewalPlan;
 use crate::roster::{Roster, is_candidate};
 
-/// Finds the reasons for the leases that one batch does not renew.
-pub(crate) struct EndReasons<'a> {
-    batch: &'a LeaseBatch,
-    roster: &'a Roster,
-    /// The reason for a denied lease whose holder is well.
-    for_denied: EndReason,
-    /// What is wrong with the holders that have been looked up so far, by their index in the
-    /// batch.
-    by_holder: BTreeMap<u32, Option<EndReason>>,
+/// Finds the reasons for the leases that a batch does not renew.
+#[derive(Debug, Default)]
+pub(crate) struct EndReasons {
+    /// Why this driver has denied leases. The lease itself does not say who has asked for that.
+    denied: GroupMap<EndReason>,
 }
 
-impl<'a> EndReasons<'a> {
-    /// `batch` is the result of `plan`, and `previous` has the facts of the batch before it.
-    pub(crate) fn new(
-        batch: &'a LeaseBatch,
-        roster: &'a Roster,
-        plan: &RenewalPlan,
-        previous: &BatchFacts,
-    ) -> Self {
-        // A denied lease does not say who has asked for that, so only the batch that denies it can
-        // tell. The batches after it repeat that reason.
-        let requested = plan.stopped.len() as u32;
-        let for_denied = match previous.ending.as_ref().map(|ending| ending.reason) {
-            _ if plan.cause.denied > 2 * requested => EndReason::Balancing,
-            _ if requested > 0 => EndReason::Released,
-            Some(reason @ (EndReason::Balancing | EndReason::Released)) => reason,
-            _ => EndReason::Unknown,
-        };
-        Self {
-            batch,
-            roster,
-            for_denied,
-            by_holder: BTreeMap::new(),
+impl EndReasons {
+    /// Remembers the reasons for the leases that a batch denies.
+    pub(crate) fn add_denials(&mut self, plan: &RenewalPlan) {
+        if plan.cause.denied == 0 {
+            return;
+        }
+        for (group, lease) in plan.changes.leases().iter() {
+            if lease.as_ref().is_some_and(|lease| !lease.prolongable) {
+                let reason = match plan.stopped.binary_search(group) {
+                    Ok(_) => EndReason::Released,
+                    Err(_) => EndReason::Balancing,
+                };
+                self.denied.insert(*group, reason);
+            }
         }
     }
 
-    /// Why this lease of the batch was not renewed.
-    pub(crate) fn of(&mut self, row: &Row) -> EndReason {
-        let roster = self.roster;
-        let (id, name) = self.batch.dictionary().node(row.holder());
-        let of_holder = self.by_holder.entry(row.holder()).or_insert_with(|| {
-            let name = name.clone();
-            problem_of(&Incarnation { name, id }, roster)
-        });
-        if let Some(reason) = *of_holder {
-            return reason;
-        }
-        match roster.assignments.get(&row.group()) {
-            None => EndReason::TableDropped,
-            Some(replicas) if !is_candidate(name, replicas, &roster.topology) => {
-                EndReason::ReplicaMoved
+    /// Returns a function that says why a lease of `batch` was not renewed.
+    pub(crate) fn in_batch<'a>(
+        &'a self,
+        batch: &'a LeaseBatch,
+        roster: &'a Roster,
+    ) -> impl FnMut(&Row) -> EndReason + 'a {
+        let mut by_holder = BTreeMap::new();
+        move |row| {
+            let (id, name) = batch.dictionary().node(row.holder());
+            let of_holder = by_holder.entry(row.holder()).or_insert_with(|| {
+                let name = name.clone();
+                problem_of(&Incarnation { name, id }, roster)
+            });
+            if let Some(reason) = *of_holder {
+                return reason;
             }
-            Some(_) if !row.is_prolongable() => self.for_denied,
-            Some(_) => EndReason::Unknown,
+            let denial = self.denied.get(&row.group());
+            match roster.assignments.get(&row.group()) {
+                None => EndReason::TableDropped,
+                Some(replicas) if !is_candidate(name, replicas, &roster.topology) => {
+                    EndReason::ReplicaMoved
+                }
+                Some(_) => *denial
+                    .filter(|_| !row.is_prolongable())
+                    .unwrap_or(&EndReason::Unknown),
+            }
         }
     }
 }

@@ -68,6 +68,7 @@ pub(crate) struct BatchWriter {
     naive_bytes: u64,
     /// What is unusual about the last batch that this driver has stored.
     facts: BatchFacts,
+    end_reasons: EndReasons,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
     /// The number of writes that have failed in a row, which sets the back-off. All failures in
@@ -114,6 +115,7 @@ impl BatchWriter {
         self.changed_since_snapshot = 0;
         self.has_stored_waits = false;
         self.facts = BatchFacts::default();
+        self.end_reasons = EndReasons::default();
         self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
 
@@ -191,11 +193,11 @@ impl BatchWriter {
         };
         let record_kind = self.choose_record_kind(&next, storage);
         let (stored, batch) = (next.stored().batch(), next.batch());
-        let mut reasons = EndReasons::new(batch, roster, &plan, &self.facts);
-        let changes_tables = plan.cause.for_tables > 0;
+        self.end_reasons.add_denials(&plan);
+        let reasons = self.end_reasons.in_batch(batch, roster);
         let mut facts = self
             .facts
-            .next(stored, batch, changes_tables, |row| reasons.of(row));
+            .next(stored, batch, plan.cause.for_tables > 0, reasons);
         facts.is_new_format = record_kind != RecordKind::Delta
             && self.snapshot_format.is_some()
             && !self.has_snapshot_in(storage.format);
@@ -287,6 +289,9 @@ impl BatchWriter {
         self.first_unstored = None;
         self.naive_bytes = write.naive_bytes;
         self.facts.clone_from(&write.facts);
+        if write.cause.renewal && write.facts.not_renewed == 0 {
+            self.end_reasons = EndReasons::default();
+        }
         self.has_stored_waits |= write.waits.is_some();
         let is_snapshot = stored.delta_index() == 0;
         inject!(SnapshotKeepsChanges, let is_snapshot = false);

@@ -52,7 +52,7 @@ use crate::operation::steps_clock_beyond;
 use crate::outage_writer::OutageWriter;
 
 /// A size record names at most this many operations, so that it stays small.
-const MAX_NAMED_OPERATIONS: usize = 2;
+const MAX_NAMED_OPERATIONS: usize = 4;
 
 /// The settings of a process that runs with this scenario.
 pub fn process_settings(scenario: &Scenario) -> ProcessSettings {

@@ -75,12 +75,13 @@ pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Resu
         )?;
         write_format_columns(&mut text, bucket.formats)?;
         let (largest, commits) = (bucket.largest.as_ref(), bucket.commits);
+        let median = commits.filter(|commits| commits.median_us.is_some());
         let slowest = commits.filter(|commits| commits.slowest_us.is_some());
         let cells = [
             cell(largest.map(|batch| rfc3339(batch.time))),
             cell(largest.and_then(|batch| batch.revision)),
-            cell(commits.map(|commits| commits.median_us)),
-            cell(commits.map(|commits| commits.median_is_estimate)),
+            cell(median.and_then(|commits| commits.median_us)),
+            cell(median.map(|commits| commits.median_is_estimate)),
             cell(slowest.and_then(|commits| commits.slowest_us)),
             cell(slowest.map(|commits| commits.slowest_is_lower_bound)),
         ];

@@ -35,7 +35,8 @@ pub struct BatchFacts {
     /// Why leases are not renewed. A batch that replaces most such leases keeps the value of the
     /// batch before it.
     pub ending: Option<Ending>,
-    /// The operations of a simulation that were going on, such as `rolling-restart`.
+    /// The operations of a simulation that were going on or had just ended, such as
+    /// `rolling-restart`.
     pub operations: Vec<String>,
 }
 
@@ -48,7 +49,7 @@ pub struct Ending {
     pub node: String,
     /// Number of further nodes that have such leases.
     pub other_nodes: u64,
-    /// Whether some leases have another reason.
+    /// Whether some leases have another reason, among them any that the batch replaces.
     pub has_other_reasons: bool,
 }
 
@@ -121,11 +122,7 @@ impl BatchFacts {
         };
         facts.count_not_renewed(batch, reason_of);
         facts.newly_not_renewed = facts.not_renewed.saturating_sub(self.not_renewed);
-        let replaces_most = self.not_renewed > facts.not_renewed.saturating_mul(2);
-        let has_pending_offers = self.unaccepted > facts.not_renewed;
-        if replaces_most || (has_pending_offers && self.ending.is_some()) {
-            facts.ending.clone_from(&self.ending);
-        }
+        facts.explain_replaced(self);
         if self.created_tables > 0 && (self.unaccepted > 0 || changes_tables) {
             facts.created_tables = self.created_tables;
             facts.are_zones = self.are_zones;
@@ -134,6 +131,22 @@ impl BatchFacts {
             facts.count_tables(previous, batch);
         }
         facts
+    }
+
+    /// Makes `ending` describe the leases that this batch replaces, if they are most of those that
+    /// the `previous` batch has not renewed.
+    fn explain_replaced(&mut self, previous: &Self) {
+        let Some(earlier) = &previous.ending else {
+            return;
+        };
+        let replaced = previous.not_renewed.saturating_sub(self.not_renewed);
+        if replaced.max(previous.unaccepted) > self.not_renewed {
+            // If some leases remain, the replaced ones can be those with any of several reasons.
+            let is_known = self.not_renewed == 0 || !earlier.has_other_reasons;
+            self.ending = is_known.then(|| earlier.clone());
+        } else if let Some(ending) = self.ending.as_mut().filter(|_| replaced > 0) {
+            ending.has_other_reasons |= earlier.has_other_reasons;
+        }
     }
 
     fn count_not_renewed(

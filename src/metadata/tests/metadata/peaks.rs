@@ -182,7 +182,12 @@ fn explanation_names_the_event_that_takes_the_most_space() {
     for (kind, cause, facts, expected) in [
         (compact, new_table, creation.clone(), created),
         (compact, new_table, both.clone(), crashed),
-        (naive, new_table, both.clone(), created),
+        (
+            naive,
+            new_table,
+            both.clone(),
+            &format!("It has 30,000 leases in naive. {created}"),
+        ),
         (delta, new_table, both.clone(), created),
         (
             delta,

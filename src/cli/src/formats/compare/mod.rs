@@ -112,7 +112,7 @@ pub(crate) struct Compare {
     baseline: Option<PathBuf>,
     /// Exit with code 1 if a size or a time has grown by more than this since --baseline. A time
     /// counts only if its change exceeds the noise
-    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = Threshold::parse, requires = "baseline")]
+    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = Threshold::parse, allow_hyphen_values = true, requires = "baseline")]
     fail_above: Option<Threshold>,
     /// Print JSON. Without --leases or a list, it includes everything that --all shows
     #[arg(long)]

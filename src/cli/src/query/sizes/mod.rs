@@ -46,8 +46,9 @@ use crate::query::sizes::baseline::run::Run;
 use crate::query::sizes::export::{RowExport, write_report_json};
 use crate::query::{Source, SourceArgs};
 
-/// Maximum number of batches or buckets in the default output, so that it has at most 24 lines.
-const MAX_ROWS: u64 = 5;
+/// Maximum number of batches or buckets in the default output. It has fewer if they would not fit
+/// the screen.
+const MAX_ROWS: u64 = 7;
 
 /// Maximum number of intervals in the default output of `--baseline`.
 const MAX_INTERVALS: u64 = 8;
@@ -89,8 +90,9 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// measured as in `leasehold compare`. By default, a run stores a sample each minute. Above --speed
 /// 25, it stores at least one in each simulated hour.
 ///
-/// The store keeps the median and the slowest commit of each minute. A median over any other time
-/// is therefore marked ≈, and a slowest commit is marked ≥ if a slower one is possible.
+/// The store keeps the median and the slowest commit of each minute. A median over a longer time
+/// is therefore marked ≈, a shorter row may have none, and a slowest commit is marked ≥ if a slower
+/// one is possible.
 ///
 /// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes,
 /// which keep their largest batch. To keep all of them longer, set retain-sizes in the cluster's
@@ -145,7 +147,7 @@ pub(crate) struct Sizes {
     baseline: Option<PathBuf>,
     /// Exit with code 1 if the stored bytes or the largest batch exceed those of the baseline by
     /// more than this, for example 5%
-    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Threshold::parse)]
+    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Threshold::parse, allow_hyphen_values = true)]
     fail_above: Option<Threshold>,
     /// Also write an HTML page with charts and the largest batches
     #[arg(long, value_name = "FILE")]
@@ -377,12 +379,19 @@ impl Sizes {
     }
 
     fn print_over_time(&self, source: &Source, range: SizeRequest) -> Result<(), CommandError> {
-        let report = source.size_report(self.in_buckets(range, self.max_rows()))?;
+        let mut max_rows = self.max_rows();
+        let mut report = source.size_report(self.in_buckets(range, max_rows))?;
+        if self.is_text() && !self.all && self.by.is_none() {
+            max_rows = max_rows.min(text::rows_on_screen(&report.summary));
+            if report.buckets.len() as u64 > max_rows {
+                report = source.size_report(self.in_buckets(range, max_rows))?;
+            }
+        }
         let has_sums = self.by.is_some() || !self.csv;
         if has_sums {
             warn_if_range_is_exceeded(&report, range);
         }
-        let is_long = report.summary.rows > self.max_rows() || report.merged.is_some();
+        let is_long = report.summary.rows > max_rows || report.merged.is_some();
         if self.by.is_some() || (self.is_text() && is_long) {
             self.print_buckets(source, &report)?;
         } else {

@@ -134,11 +134,14 @@ fn commit_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
     let buckets = buckets.filter_map(|bucket| Some((bucket, bucket.commits?)));
     let highest = buckets
         .clone()
-        .map(|(_, commits)| commits.slowest_us.unwrap_or(0.0).max(commits.median_us));
+        .flat_map(|(_, commits)| [commits.slowest_us, commits.median_us])
+        .flatten();
     let mut chart = Chart::new(time_axis, highest.fold(0.0, f64::max), rounded_micros);
     for (bucket, commits) in buckets {
         let tooltip = peaks::describe_commits(commits);
-        chart.add_bar(bucket, commits.median_us, &tooltip);
+        if let Some(micros) = commits.median_us {
+            chart.add_bar(bucket, micros, &tooltip);
+        }
         if let Some((time, micros)) = commits.slowest_time.zip(commits.slowest_us) {
             chart.add_dot("dot", time, micros, &tooltip);
         }
@@ -234,10 +237,13 @@ impl Chart {
         }
         for (class, x, time) in [("first", 0, time_axis.first), ("last", 100, time_axis.last)] {
             let time = utc_seconds(time);
-            let _ = writeln!(
-                chart.svg,
-                "<text class='{class}' x='{x}%' y='100%' dy='18'>{time}</text>"
-            );
+            for (line, part) in (1..).zip(time.split(' ')) {
+                let dy = 17 * line;
+                let _ = writeln!(
+                    chart.svg,
+                    "<text class='{class}' x='{x}%' y='100%' dy='{dy}'>{part}</text>"
+                );
+            }
         }
         chart
     }

@@ -43,21 +43,28 @@ pub(super) fn describe_distribution(summary: &SizeSummary) -> Option<String> {
     Some(line + ".")
 }
 
-/// A sentence about the median and the slowest commit.
+/// A sentence each about the median and the slowest commit, as far as they are known.
 pub(super) fn describe_commits(commits: CommitFigures) -> String {
-    let mut text = format!("The median commit took {}", median_commit(Some(commits)));
-    if let Some(time) = commits.slowest_time {
+    let median = commits
+        .median_us
+        .map(|_| format!("The median commit took {}.", median_commit(Some(commits))));
+    let slowest = commits.slowest_time.map(|time| {
         let slowest = slowest_commit(Some(commits));
-        text += &format!(", and the slowest {slowest}, at {}", utc_seconds(time));
-    }
-    text + "."
+        format!(
+            "The slowest commit took {slowest}, at {}.",
+            utc_seconds(time)
+        )
+    });
+    let sentences: Vec<_> = median.into_iter().chain(slowest).collect();
+    sentences.join(" ")
 }
 
 pub(super) fn median_commit(commits: Option<CommitFigures>) -> String {
-    commits.map_or("-".to_owned(), |commits| {
+    let text = commits.and_then(|commits| {
         let mark = estimate_mark(commits.median_is_estimate);
-        format!("{mark}{}", rounded_micros(commits.median_us))
-    })
+        Some(format!("{mark}{}", rounded_micros(commits.median_us?)))
+    });
+    text.unwrap_or_else(|| "-".to_owned())
 }
 
 pub(super) fn slowest_commit(commits: Option<CommitFigures>) -> String {

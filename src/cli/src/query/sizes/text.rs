@@ -16,13 +16,14 @@ use leasehold_metadata::records::sizes::{
 };
 
 use crate::output::{
-    Table, bytes, count, counted, decimal, renewals_among_them, rounded_micros, short_duration,
-    table, utc, utc_seconds, wrapped_text,
+    Table, bytes, count, counted, decimal, paragraph, renewals_among_them, rounded_micros,
+    short_duration, table, utc, utc_seconds, wrapped_text,
 };
 use crate::query::sizes::peaks::{self, estimate_mark, size};
 use crate::stored_text::describe_stored;
 
 const LINE_WIDTH: usize = 80;
+const SCREEN_LINES: usize = 24;
 
 /// The bars are left out if the other columns leave less room than this.
 const MIN_BAR_WIDTH: usize = 4;
@@ -268,6 +269,16 @@ pub(super) fn write_result(
     peaks::write_summary(out, summary)
 }
 
+/// The number of rows for which a screen has room below [`write_result`]. Three of its lines are
+/// needed for an empty line, the header of the rows, and the number of outages.
+pub(super) fn rows_on_screen(summary: &SizeSummary) -> u64 {
+    let mut result = Vec::new();
+    // Writing to memory can't fail.
+    let _ = write_result(&mut result, summary, None);
+    let lines = String::from_utf8_lossy(&result).lines().count();
+    SCREEN_LINES.saturating_sub(lines + 3).max(1) as u64
+}
+
 /// Says how the figures in the table of formats were found.
 pub(super) fn describe_method(summary: &SizeSummary) -> String {
     let mut text = "The formats assume whole batches".to_owned();
@@ -310,7 +321,7 @@ pub(super) fn write_details(
 ) -> io::Result<()> {
     writeln!(out, "\n{}", wrapped_text(&describe_batches(summary)))?;
     if let Some(commits) = summary.commits {
-        writeln!(out, "{}", wrapped_text(&peaks::describe_commits(commits)))?;
+        write!(out, "{}", paragraph(&peaks::describe_commits(commits)))?;
     }
     write!(out, "\n{}", purposes(summary))?;
     if let (Some(first), Some(last)) = (summary.first, summary.last) {
@@ -453,7 +464,7 @@ mod tests {
             formats: summary.formats,
             largest: None,
             commits: Some(CommitFigures {
-                median_us: 123_456.7,
+                median_us: Some(123_456.7),
                 median_is_estimate: true,
                 slowest_us: Some(123_456.7),
                 slowest_time: None,

@@ -24,9 +24,9 @@ const WINDOW: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct CommitFigures {
-    /// The median time of a commit, microseconds.
-    pub median_us: f64,
-    /// Whether the median is estimated from the medians of whole minutes.
+    /// The median time of a commit, microseconds. Null if the span has only parts of minutes.
+    pub median_us: Option<f64>,
+    /// Whether the median is estimated from those of several minutes, or leaves out a part of one.
     pub median_is_estimate: bool,
     /// The longest time of a commit, microseconds. Null if the span has only parts of minutes, and
     /// their slowest commits are outside it.
@@ -49,17 +49,21 @@ impl CommitFigures {
     ) -> Option<Self> {
         let start = windows.partition_point(|window| window.last < first);
         let end = windows.partition_point(|window| window.first <= last);
-        let windows = windows.get(start..end)?;
-        let mut medians: Vec<_> = windows.iter().map(|w| (w.median, w.commits)).collect();
-        medians.sort_unstable();
-        let median = percentile_of_counts(medians.into_iter(), 50)?;
+        let windows = windows.get(start..end).filter(|found| !found.is_empty())?;
         let is_inside = |time| (first..=last).contains(&time);
+        // A part of a window can differ from its median by any factor.
+        let whole = windows
+            .iter()
+            .filter(|w| is_inside(w.first) && is_inside(w.last));
+        let mut medians: Vec<_> = whole.map(|w| (w.median, w.commits)).collect();
+        medians.sort_unstable();
+        let median = percentile_of_counts(medians.into_iter(), 50);
         let inside = windows.iter().filter(|w| is_inside(w.slowest.batch_time));
         let slowest = slowest_of(inside.map(|window| window.slowest));
         let micros = |units: u32| f64::from(units) / TIME_UNITS_PER_MICRO;
         Some(Self {
-            median_us: micros(median),
-            median_is_estimate: !matches!(windows, [w] if is_inside(w.first) && is_inside(w.last)),
+            median_us: median.map(micros),
+            median_is_estimate: median.is_some() && windows.len() > 1,
             slowest_us: slowest.map(|commit| micros(commit.duration)),
             slowest_time: slowest.map(|commit| commit.batch_time),
             slowest_is_lower_bound: slowest.is_some_and(|slowest| {
@@ -225,7 +229,7 @@ mod tests {
     fn figures_of_one_minute_are_exact() {
         let figures = CommitFigures::of(&two_minutes().windows(), at(0), at(50));
         let expected = CommitFigures {
-            median_us: 30e3,
+            median_us: Some(30e3),
             median_is_estimate: false,
             slowest_us: Some(3e6),
             slowest_time: Some(at(20)),
@@ -239,7 +243,8 @@ mod tests {
         let windows = two_minutes().windows();
         let slowest = |first, last| {
             let figures = CommitFigures::of(&windows, at(first), at(last)).unwrap();
-            assert!(figures.median_is_estimate);
+            assert_eq!(figures.median_us.is_some(), last == 110);
+            assert_eq!(figures.median_is_estimate, last == 110);
             (figures.slowest_us, figures.slowest_is_lower_bound)
         };
         assert_eq!(slowest(0, 110), (Some(3e6), false));

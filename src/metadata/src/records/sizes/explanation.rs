@@ -35,7 +35,8 @@ pub struct ExplainedBatch {
     pub leases: Option<u64>,
     /// The number of the outage during which the batch was written.
     pub outage: Option<u64>,
-    /// The operations of a simulation that were going on, such as `rolling-restart`.
+    /// The operations of a simulation that were going on or had just ended, such as
+    /// `rolling-restart`.
     pub operations: Vec<String>,
     /// Why the batch is larger than its neighbours, in whole sentences. The wording can change.
     pub explanation: String,
@@ -72,7 +73,13 @@ impl ExplainedBatch {
         let sentences = [
             describe_form(record, event.is_some()),
             event,
-            describe_occasion(&batch.operations, outage),
+            outage.map(|outage| {
+                format!(
+                    "This was during outage {} ({}).",
+                    outage.number, outage.cause
+                )
+            }),
+            describe_operations(&batch.operations),
         ];
         batch.explanation = sentences
             .into_iter()
@@ -105,7 +112,8 @@ fn describe_form(record: &SizeRecord, has_event: bool) -> Option<String> {
     } else if record.is_snapshot {
         Some(format!("It is a snapshot of {leases}, among deltas."))
     } else if has_event {
-        None
+        // No event adds nearly as much to a batch as this format does.
+        (format == Format::Naive).then(|| format!("It has {leases} in naive."))
     } else {
         let growth = match format {
             Format::Compact => "their number and their age",
@@ -205,7 +213,10 @@ fn holder_changes(record: &SizeRecord) -> Option<Event> {
         };
         (changed, format!("{} {verb}", were(changed, "lease")))
     };
-    let sentence = format!("{start}{}.", because(facts.ending.as_ref()));
+    // The most frequent of several reasons says nothing about a few of the leases.
+    let ending = facts.ending.as_ref();
+    let ending = ending.filter(|ending| !ending.has_other_reasons || leases >= facts.not_renewed);
+    let sentence = format!("{start}{}.", because(ending));
     Some(Event { leases, sentence })
 }
 
@@ -257,10 +268,12 @@ fn because(ending: Option<&Ending>) -> String {
     format!(", {mostly}because {reason}")
 }
 
-fn describe_occasion(operations: &[String], outage: Option<&Outage>) -> Option<String> {
-    let outage = outage.map(|outage| format!("outage {} ({})", outage.number, outage.cause));
-    let occasions: Vec<_> = operations.iter().cloned().chain(outage).collect();
-    (!occasions.is_empty()).then(|| format!("This was during {}.", occasions.join(" and ")))
+fn describe_operations(operations: &[String]) -> Option<String> {
+    match operations {
+        [] => None,
+        [operation] => Some(format!("Recent operation: {operation}.")),
+        _ => Some(format!("Recent operations: {}.", operations.join(", "))),
+    }
 }
 
 const fn table_noun(facts: &BatchFacts) -> &'static str {

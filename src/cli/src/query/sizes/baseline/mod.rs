@@ -11,7 +11,7 @@ use leasehold_metadata::records::sizes::round_width;
 use serde::Serialize;
 
 use crate::args::threshold::Threshold;
-use crate::output::{CommandError, count};
+use crate::output::{CommandError, count, warn};
 use crate::query::sizes::baseline::run::{Distribution, Figures, Run};
 
 /// Maximum number of intervals, because each takes a query of both stores.
@@ -65,6 +65,14 @@ impl Comparison {
                 describe_period(&current.period)
             )));
         }
+        let mut period = from..to;
+        for run in [baseline, current] {
+            period = run.usable_part(period)?;
+            if period.is_empty() {
+                return Err(too_coarse(&(from..to)));
+            }
+        }
+        let (from, to) = (period.start, period.end);
         let width = width.unwrap_or_else(|| round_width(to - from, max_intervals));
         if (to - from).millis().div_ceil(width.millis()) > MAX_INTERVALS {
             return Err(CommandError::Usage(format!(
@@ -85,6 +93,10 @@ impl Comparison {
             baseline: totals(baseline)?,
             current: totals(current)?,
         };
+        // The edges that suit this run can divide a bucket of the baseline.
+        if total.baseline.figures.are_rough() {
+            return Err(too_coarse(&period));
+        }
         let mut intervals = Vec::new();
         let mut start = from;
         while start < to {
@@ -120,6 +132,9 @@ impl Comparison {
                 old.largest_bytes.zip(new.largest_bytes),
             ),
         ];
+        if old.largest_bytes.is_none() || new.largest_bytes.is_none() {
+            warn("the largest batch of this time is not known for both runs, so it is not checked");
+        }
         let exceeded = figures.into_iter().filter_map(|(name, values)| {
             let (old, new) = values?;
             let is_exceeded = threshold.is_exceeded_by(old as f64, new as f64);
@@ -134,6 +149,14 @@ impl Comparison {
             exceeded.join(" and ")
         )))
     }
+}
+
+fn too_coarse(period: &Range<Duration>) -> CommandError {
+    CommandError::Usage(format!(
+        "the runs can't be compared from {}, because one of them has only sums over a longer time. \
+         Compare runs of the same length, save the baseline with a shorter --by, or raise retain-sizes",
+        describe_period(period)
+    ))
 }
 
 fn describe_period(period: &Range<Duration>) -> String {

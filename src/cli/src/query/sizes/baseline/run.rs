@@ -3,12 +3,15 @@
 //! Two runs have different clocks, so their batches are matched by *elapsed time*, which counts
 //! from the first batch that the cluster has stored.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_daemon::recovery::store_path;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::records::sizes::{BucketWidth, SizeBucket, SizeRequest, SizeSummary};
+use leasehold_stores::sled::is_store;
 use leasehold_text::size_records::SavedSizes;
 use serde::Serialize;
 
@@ -16,12 +19,15 @@ use crate::baseline_file;
 use crate::output::CommandError;
 use crate::query::{Source, open_data};
 
+const SECOND: Duration = Duration::from_secs(1);
+
 /// A store is asked for up to this many buckets, so that only a small part of them reaches beyond
 /// a period.
 const BUCKETS_PER_QUERY: u64 = 1_000;
 
-/// The percentiles of a saved document count for a period that has this share of its batches.
-const MIN_SHARE_FOR_SUMMARY: f64 = 0.99;
+/// The largest error with which the totals of two runs are compared, as a share of their batches,
+/// their bytes or their time.
+const MAX_ERROR: f64 = 0.01;
 
 pub(crate) struct Run {
     /// The time of the first batch of the cluster.
@@ -50,6 +56,17 @@ pub(super) struct Figures {
     pub largest_bytes: Option<u64>,
     /// Whether these figures are estimates, because an end of the period is inside a bucket.
     pub is_estimate: bool,
+    /// The stored bytes of the buckets that an end of the period divides. Any part of them can be
+    /// inside it.
+    #[serde(skip)]
+    uncertain_bytes: u64,
+}
+
+impl Figures {
+    /// Whether the figures can be off by more than [`MAX_ERROR`].
+    pub(super) fn are_rough(&self) -> bool {
+        self.uncertain_bytes as f64 > MAX_ERROR * self.stored_bytes as f64
+    }
 }
 
 /// The figures of a period that don't follow from sums.
@@ -88,6 +105,12 @@ impl Run {
     /// Opens a data directory, or reads a saved `sizes --json`. `None` if it has no batches.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, CommandError> {
         if path.is_dir() {
+            if !is_store(&store_path(path)) {
+                return Err(CommandError::Usage(format!(
+                    "--baseline {} has no store: give the data directory of a run",
+                    path.display()
+                )));
+            }
             return Self::of_store(
                 open_data(path).map_err(baseline_file::unusable)?,
                 ClusterTime::ZERO,
@@ -127,54 +150,83 @@ impl Run {
         }
     }
 
+    /// Returns `period`. If its figures would be [rough](Figures::are_rough), returns the longest
+    /// part of it that divides no bucket instead, which can be empty.
+    pub(super) fn usable_part(
+        &self,
+        period: Range<Duration>,
+    ) -> Result<Range<Duration>, CommandError> {
+        let times = self.times(&period);
+        let (spans, _) = self.read(&times)?;
+        if !add_up(&spans, &times).are_rough() {
+            return Ok(period);
+        }
+        let divided_at = |time| {
+            spans
+                .iter()
+                .find(|span| span.times.start < time && time < span.times.end)
+        };
+        let start = divided_at(times.start).map_or(times.start, |span| span.times.end);
+        let end = divided_at(times.end).map_or(times.end, |span| span.times.start);
+        Ok(start - self.start..end - self.start)
+    }
+
     pub(super) fn figures(&self, period: &Range<Duration>) -> Result<Figures, CommandError> {
-        Ok(self.read(period)?.0)
+        let times = self.times(period);
+        Ok(add_up(&self.read(&times)?.0, &times))
     }
 
     pub(super) fn figures_and_distribution(
         &self,
         period: &Range<Duration>,
     ) -> Result<(Figures, Distribution), CommandError> {
-        let (figures, summary) = self.read(period)?;
         let times = self.times(period);
-        let summary = match (&self.data, summary) {
-            (_, Some(summary)) => summary,
-            (RunData::Saved(saved, _), None) => {
-                let rows = saved.rows.as_deref().unwrap_or_default();
-                let first = rows.partition_point(|row| row.time < times.start);
-                let end = rows.partition_point(|row| row.time < times.end);
-                let rows = rows.get(first..end).unwrap_or_default();
-                let share = figures.batches as f64 / saved.summary.rows as f64;
-                if rows.len() as u64 == figures.batches {
-                    SizeSummary::of(rows)
-                } else if share >= MIN_SHARE_FOR_SUMMARY {
-                    saved.summary.clone()
-                } else {
-                    SizeSummary::default()
-                }
+        let (spans, mut summary) = self.read(&times)?;
+        let mut figures = add_up(&spans, &times);
+        if let RunData::Saved(
+            SavedSizes {
+                rows: Some(rows), ..
+            },
+            _,
+        ) = &self.data
+        {
+            let first = rows.partition_point(|row| row.time < times.start);
+            let end = rows.partition_point(|row| row.time < times.end);
+            if (end - first) as u64 == figures.batches {
+                summary = Cow::Owned(SizeSummary::of(&rows[first..end]));
             }
-            (RunData::Store(_), None) => SizeSummary::default(),
-        };
-        let second = summary.busiest_second;
+        }
+        // The summary can cover more than the period. Its peaks count only if they are inside.
+        let largest = summary
+            .largest
+            .as_ref()
+            .filter(|batch| times.contains(&batch.time));
+        figures.largest_bytes = largest
+            .map(|batch| batch.record_bytes)
+            .or(figures.largest_bytes);
+        let second = summary
+            .busiest_second
+            .filter(|second| second.time < times.end && times.start < second.time + SECOND);
+        let other_batches = summary.rows.abs_diff(figures.batches);
+        let is_close = other_batches as f64 <= MAX_ERROR * figures.batches as f64;
         let distribution = Distribution {
-            median_bytes: summary.median_bytes,
-            p99_bytes: summary.p99_bytes,
+            median_bytes: summary.median_bytes.filter(|_| is_close),
+            p99_bytes: summary.p99_bytes.filter(|_| is_close),
             busiest_second_bytes: second.map(|second| second.stored_bytes),
             distribution_is_estimate: summary.percentiles_are_estimates
-                || summary.rows != figures.batches
+                || other_batches > 0
                 || second.is_some_and(|second| second.is_lower_bound),
         };
         Ok((figures, distribution))
     }
 
-    /// The figures of a period. A store also gives its summary.
+    /// The spans that cover at least these times, and their summary.
     fn read(
         &self,
-        period: &Range<Duration>,
-    ) -> Result<(Figures, Option<SizeSummary>), CommandError> {
-        let times = self.times(period);
+        times: &Range<ClusterTime>,
+    ) -> Result<(Cow<'_, [Span]>, Cow<'_, SizeSummary>), CommandError> {
         match &self.data {
-            RunData::Saved(_, spans) => Ok((add_up(spans, &times), None)),
+            RunData::Saved(saved, spans) => Ok((spans.into(), Cow::Borrowed(&saved.summary))),
             RunData::Store(source) => {
                 let report = source.size_report(SizeRequest {
                     width: BucketWidth::ForCount(BUCKETS_PER_QUERY),
@@ -182,7 +234,7 @@ impl Run {
                 })?;
                 let spans = times_of(&report.summary)
                     .map_or(Vec::new(), |all| spans_of_buckets(&report.buckets, &all));
-                Ok((add_up(&spans, &times), Some(report.summary)))
+                Ok((spans.into(), Cow::Owned(report.summary)))
             }
         }
     }
@@ -198,6 +250,7 @@ fn times_of(summary: &SizeSummary) -> Option<Range<ClusterTime>> {
 }
 
 /// Batches of which only the sums are known: a single one, a bucket, or all merged ones.
+#[derive(Clone)]
 struct Span {
     times: Range<ClusterTime>,
     batches: u64,
@@ -259,6 +312,7 @@ fn spans_of_saved(saved: &SavedSizes, all: &Range<ClusterTime>) -> Vec<Span> {
 /// Adds up the spans in a range of time. A span that is only partly inside counts in proportion.
 fn add_up(spans: &[Span], times: &Range<ClusterTime>) -> Figures {
     let mut figures = Figures::default();
+    let mut is_largest_known = true;
     let first = spans.partition_point(|span| span.times.end <= times.start);
     let inside = spans.iter().skip(first);
     for span in inside.take_while(|span| span.times.start < times.end) {
@@ -275,8 +329,14 @@ fn add_up(spans: &[Span], times: &Range<ClusterTime>) -> Figures {
         add(&mut figures.naive_bytes, span.naive_bytes);
         let largest = span.largest.filter(|(_, time)| times.contains(time));
         figures.largest_bytes = figures.largest_bytes.max(largest.map(|(bytes, _)| bytes));
+        is_largest_known &= span.largest.is_some();
         figures.is_estimate |= !is_whole;
+        // Two runs of the same length can end a moment apart, which must not cost the last bucket.
+        if overlap.div_duration_f64(length) < 1.0 - MAX_ERROR {
+            figures.uncertain_bytes = figures.uncertain_bytes.saturating_add(span.stored_bytes);
+        }
     }
+    figures.largest_bytes = figures.largest_bytes.filter(|_| is_largest_known);
     figures.bookkeeping_bytes = figures.stored_bytes.saturating_sub(figures.record_bytes);
     figures
 }
