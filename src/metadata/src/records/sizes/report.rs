@@ -35,11 +35,10 @@ pub const MAX_BUCKETS: u64 = 60_000;
 /// Smallest width of a bucket.
 pub const MIN_BUCKET: Duration = Duration::from_secs(1);
 
-/// Round widths in seconds, from 1 s to 28 days. Each is a multiple of the one before, so buckets
+/// Round widths in seconds, from 1 s to 4 days. Each is a multiple of the one before, so buckets
 /// can be joined.
-const ROUND_WIDTHS: [u64; 16] = [
+const ROUND_WIDTHS: [u64; 15] = [
     1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 7_200, 21_600, 43_200, 86_400, 172_800, 345_600,
-    2_419_200,
 ];
 
 /// The next width in [`ROUND_WIDTHS`], or twice `width` if there is none.
