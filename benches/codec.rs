@@ -1,4 +1,4 @@
-//! Encoding and decoding a batch in every format, to compare two commits: see docs/BENCHMARKS.md.
+//! Encoding and decoding a batch in every format, to compare two commits: see docs/COMPARE.md.
 //! The bench `formats` compares the formats with each other.
 //!
 //! `cargo bench --bench codec`; `-- reference/25000` for a part; `-- --noplot` saves the time for

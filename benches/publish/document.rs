@@ -49,10 +49,10 @@ fn block(name: &str, outputs: &Outputs) -> String {
         "formats" => table(name).with_rows("workload", &WORKLOADS).to_string(),
         "worst-cases" => tables(outputs, "sweep").remove(1).to_string(),
         "etcd" => etcd_designs(outputs).to_string(),
-        "sweep" | "ignite" | "disk" | "handover" | "runs" | "scale" | "import" => {
+        "sweep" | "ignite" | "disk" | "handover" | "runs" | "scale" | "import" | "listing" => {
             table(name).to_string()
         }
-        "steps" | "own-leases" | "exchange" | "sketches" => {
+        "steps" | "exchange" | "sketches" => {
             transcript("console", &outputs[name].command, &outputs[name].lines)
         }
         "renewals" => {

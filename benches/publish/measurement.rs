@@ -31,10 +31,6 @@ pub const ALL: [(&str, Measurement); 18] = [
     ("ignite", Measurement::Bench("ignite")),
     ("steps", Measurement::Program("compare --steps")),
     (
-        "own-leases",
-        Measurement::Program("compare tests/data/leases.csv"),
-    ),
-    (
         "renewals",
         Measurement::Program("compare --workload steady --all --changed 25"),
     ),
@@ -58,6 +54,7 @@ pub const ALL: [(&str, Measurement); 18] = [
         Measurement::Script("DAYS=2 benches/long-run.sh"),
     ),
     ("import", Measurement::Bench("import -- 1000")),
+    ("listing", Measurement::Bench("listing")),
     (
         PICTURE,
         Measurement::Script("benches/picture.sh target/dashboard-light.png"),

@@ -175,16 +175,15 @@ fn sled_and_memory_stores_have_the_same_trace() {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
-fn missing_temporary_directory_is_not_a_violation() {
+fn store_that_cannot_be_written_is_not_a_violation() {
     let folder = folder();
-    let mut check = command(folder.path(), "check small.toml --store sled");
-    let error = run_command(check.env("TMPDIR", "nowhere"))
+    let script = r#"ulimit -f 0; exec "$0" check small.toml --store sled"#;
+    let mut check = std::process::Command::new("sh");
+    check.args(["-c", script, crate::support::PROGRAM]);
+    let error = run_command(check.current_dir(&folder))
         .expect_code(1)
         .stderr;
-    assert!(
-        error.contains("cannot create a directory in nowhere"),
-        "{error}"
-    );
+    assert!(error.contains("File too large"), "{error}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 

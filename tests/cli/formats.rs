@@ -225,7 +225,6 @@ fn leases_are_read_as_other_programs_write_them() {
         for input in [
             indented.clone().into_bytes(),
             serde_json::to_vec_pretty(&leases).unwrap(),
-            utf16(&indented),
             utf16(&format!("\u{feff}{indented}")),
         ] {
             assert_eq!(run(command, &input).expect_code(0).stdout, expected);

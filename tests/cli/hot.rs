@@ -200,7 +200,7 @@ fn errors_name_the_line_of_the_key_file() {
             "line 1: the sum of all weights is above 4611686018427387904",
         ),
         (b"\n\n", "the file has no keys"),
-        (&long, "line 1: longer than 1048576 bytes"),
+        (&long, "line 1: it is longer than 1 MiB"),
     ] {
         let (code, text) = hot(&["--file", "-"], input);
         assert_eq!(code, 1, "{text}");

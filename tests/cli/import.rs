@@ -72,6 +72,17 @@ fn renewal(revision: u64, time: u64, expiration: u64) -> String {
 }
 
 #[test]
+fn invalid_name_of_a_holder_is_a_warning_and_the_cluster_still_opens() {
+    let folder = tempdir().unwrap();
+    let start = 1_774_000_000_000;
+    let leases = [lease("table/1/0", " a", start, start + 5_000)];
+    fs::write(folder.path().join("batch"), batch(&leases)).unwrap();
+    let text = outputs_of(folder.path(), 0, "import batch");
+    assert!(text.contains("the node ` a` can't connect"), "{text}");
+    assert!(!text.contains("not simulated"), "{text}");
+}
+
+#[test]
 fn genuine_dumps_have_the_expected_leases_at_every_revision() {
     for (name, batches) in [("head-tables", 30), ("3.0.0-tables", 29)] {
         let dump = genuine_dump(name);

@@ -19,6 +19,8 @@ mod colours;
 mod compare_baseline;
 mod compare_flags;
 mod config_file;
+#[cfg(target_os = "linux")]
+mod container;
 mod continued_scenario;
 #[cfg(target_os = "linux")]
 mod control_characters;
@@ -46,6 +48,8 @@ mod import;
 mod instance_file;
 mod interface;
 mod leases_flag;
+mod limits;
+mod listings;
 #[cfg(target_os = "linux")]
 mod machine;
 mod manual;
@@ -66,6 +70,7 @@ mod plan;
 mod plan_sweep;
 mod plan_verdict;
 mod queries;
+mod refused_input;
 mod releases;
 #[cfg(target_os = "linux")]
 mod replay;

@@ -2,6 +2,8 @@
 
 use leasehold::compare::{Codec, CodecErrorKind, Subject, measure};
 use leasehold::{Format, HybridTimestamp, Lease, LeaseBatch, decode, encode};
+use leasehold_compare::lease_file::LeaseFile;
+use leasehold_compare::listing::ColumnNames;
 use leasehold_test_util::vectors::vectors;
 
 use crate::support::command::json_of;
@@ -17,7 +19,8 @@ fn three_leases() -> Subject {
     let csv = b"1,0,a,1970-01-01T00:00:01,1970-01-01T00:00:09\n\
                 1,1,b,1970-01-01T00:00:02,1970-01-01T00:00:09\n\
                 1,2,a,1970-01-01T00:00:03,1970-01-01T00:00:09";
-    Subject::parse("three", csv).unwrap()
+    let file = LeaseFile::read(&mut &csv[..], &ColumnNames::default(), 0).unwrap();
+    Subject::from_file("three", file).unwrap()
 }
 
 /// A codec whose decoder changes the leases.

@@ -56,9 +56,18 @@ pub fn assert_errors(url: &str, expected: &[(&str, u16, &str)]) {
 
 /// Sends a request without a body. Returns the head of the response and the connection.
 pub fn open(url: &str, path: &str, host: &str) -> (String, BufReader<TcpStream>) {
+    send(url, &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"))
+}
+
+/// The status of the response to a request that is given as it is sent.
+pub fn status_of(url: &str, request: &str) -> u16 {
+    let (head, _) = send(url, request);
+    head.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+fn send(url: &str, request: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut stream = BufReader::new(stream);
     let mut head = String::new();

@@ -17,6 +17,7 @@ mod metrics;
 mod openapi;
 mod operations;
 mod peers;
+mod proxy;
 mod routes;
 mod schema;
 #[path = "../support/mod.rs"]

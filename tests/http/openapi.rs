@@ -263,3 +263,38 @@ fn a_node_describes_its_routes_and_gives_tokens_routes_and_events() {
     node.signal("TERM");
     assert_eq!(events.next(), event("ending"));
 }
+
+/// Adds each part of a document that has a default value or examples to `found`.
+fn find_schemas_with_values<'a>(part: &'a Value, found: &mut Vec<&'a Value>) {
+    if part.get("default").is_some() || part["examples"].is_array() {
+        found.push(part);
+    }
+    let fields = part
+        .as_object()
+        .into_iter()
+        .flat_map(|fields| fields.values());
+    for inner in fields.chain(part.as_array().into_iter().flatten()) {
+        find_schemas_with_values(inner, found);
+    }
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn defaults_and_examples_match_their_schemas() {
+    let driver = Instance::start(&[]);
+    let node = Node::start(&driver, "a", &[]);
+    for url in [&driver.url, &node.url()] {
+        let description = Description(get(url, "/openapi.json"));
+        // Without a relative server, a client would leave out the path of a proxy.
+        assert_eq!(description.0["servers"][0]["url"], ".");
+        let mut schemas = Vec::new();
+        find_schemas_with_values(&description.0, &mut schemas);
+        assert!(!schemas.is_empty());
+        for schema in schemas {
+            let examples = schema["examples"].as_array().into_iter().flatten();
+            for value in examples.chain(schema.get("default")) {
+                assert_eq!(description.check(schema, value), Ok(()), "{schema}");
+            }
+        }
+    }
+}

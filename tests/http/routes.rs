@@ -9,7 +9,7 @@ use leasehold_daemon::view::View;
 use leasehold_metastorage::memory::MemoryStore;
 use serde_json::{Value, json};
 
-use crate::client::{assert_errors, call, get, open};
+use crate::client::{assert_errors, call, get, open, status_of};
 use crate::support::cluster;
 use crate::support::server::{TestServer, serve_simulation};
 
@@ -201,4 +201,24 @@ fn server_responds_before_the_first_batch() {
     assert_eq!(leases["leases"], json!([]));
     assert_eq!(leases["revision"], 0);
     assert_errors(&server.url, &[("/v1/leases/table/1/0", 404, "no lease")]);
+}
+
+#[test]
+fn head_above_its_limit_is_refused() {
+    const LIMIT: usize = 64 * 1024;
+
+    let server = serve_simulation(60);
+    let status = |query: &str, headers: &str| {
+        let request = format!("GET /livez{query} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
+        status_of(&server.url, &request)
+    };
+    let fixed_bytes = "GET /livez HTTP/1.1\r\nHost: localhost\r\nCookie: \r\n\r\n".len();
+    // The largest head does not fit into the buffers of the sockets.
+    for (bytes, expected) in [(LIMIT, 200), (LIMIT + 1, 431), (20_000_000, 431)] {
+        let cookie = format!("Cookie: {}\r\n", "a".repeat(bytes - fixed_bytes));
+        assert_eq!(status("", &cookie), expected, "{bytes}");
+    }
+    assert_eq!(status("", &"Cookie: a\r\n".repeat(99)), 200);
+    assert_eq!(status("", &"Cookie: a\r\n".repeat(100)), 431);
+    assert_eq!(status(&format!("?{}", "a".repeat(LIMIT)), ""), 431);
 }

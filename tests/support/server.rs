@@ -64,7 +64,6 @@ impl TestServer {
     /// Starts a server without commands and token.
     pub fn start(view: View) -> Self {
         let access = Access {
-            local_only: true,
             instance_id: Some(Self::INSTANCE_ID.to_owned()),
             ..Access::default()
         };

@@ -15,21 +15,22 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::store_path;
-use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::settings::HistoryCompaction;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::copy::{check_not_nested, copy_cluster};
 use leasehold_metadata::start::{Confirmation, RestorePlan, with_history_compaction};
+use leasehold_stores::atomic_file::{AtomicFile, Readers};
 use leasehold_stores::backup::{BackupReadError, BackupReader, WriteError, export};
 use leasehold_stores::files::{
-    AtomicFile, NewDirectories, Readers, create_private_directory, give_to_owner_of_parent,
-    sync_directory,
+    NewDirectories, create_private_directory, create_temporary_directory, give_to_owner_of_parent,
+    is_part_of_empty_volume, sync_directory,
 };
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::json;
 
+use crate::abort::Temporaries;
 use crate::args::files::NamedFiles;
 use crate::args::shell;
 use crate::args::store::EtcdSource;
@@ -37,7 +38,6 @@ use crate::args::tls::TransportArgs;
 use crate::backup_contents::{Contents, CopyProgress, Unusable};
 use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::input::Input;
-use crate::live;
 use crate::output::{self, CommandError, Context, counted, print_message};
 use crate::output_file::{self, already_exists};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
@@ -227,8 +227,7 @@ impl BackupOutput {
             }
             return Ok(Self::Device(device));
         }
-        let temporary = AtomicFile::create(file, Readers::Owner).context(name)?;
-        live::remove_on_signal(temporary.temporary_path(), None)?;
+        let temporary = output_file::create(file, Readers::Owner).context(name)?;
         Ok(Self::TempFile(temporary))
     }
 
@@ -379,13 +378,19 @@ impl Restore {
         if let Some((etcd, address)) = etcd.as_ref().zip(self.etcd.address()) {
             check_not_nested(&**etcd).context(address)?;
         }
-        let temporary = std::env::temp_dir().join(format!("leasehold-restore-{:x}", random_seed()));
-        let directory = NewDataDirectory::prepare(if etcd.is_some() {
-            &temporary
+        let temporary = if etcd.is_some() {
+            let mut temporaries = Temporaries::lock();
+            let temporary = create_temporary_directory("leasehold-restore-").context(&name)?;
+            temporaries.add(temporary.path(), None);
+            Some(temporary)
         } else {
-            &self.data
+            None
+        };
+        let directory = NewDataDirectory::prepare(match &temporary {
+            Some(temporary) => temporary.path(),
+            None => &self.data,
         })?;
-        let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
+        let (store, contents) = restore_backup(backup, directory.create_store()?, &name)?;
         if let Err(why) = contents.check_is_usable() {
             let Some(repair) = why.repair().filter(|_| etcd.is_none()) else {
                 return Err(refuse(&name, &why));
@@ -489,12 +494,11 @@ fn check_backup(mut backup: BackupReader<'_>) -> Result<Contents, BackupReadErro
 /// Restores a backup into a new store.
 fn restore_backup(
     backup: BackupReader<'_>,
-    store: &Path,
+    store: SledStore,
     name: &str,
 ) -> Result<(SledStore, Contents), CommandError> {
     let mut progress = CopyProgress::new();
-    let options = SledOptions::create_if_missing();
-    let restored = SledStore::restore(store, options, backup, |entry, summary| {
+    let restored = store.load_backup(backup, |entry, summary| {
         progress.add(summary.revision, entry);
     });
     let (store, summary) = restored.map_err(|error| match error {
@@ -517,10 +521,14 @@ impl NewDataDirectory {
     pub(crate) fn prepare(data: &Path) -> Result<Self, CommandError> {
         let name = &data.display();
         output_file::check_outside_store(data)?;
+        let mut temporaries = Temporaries::lock();
         let created = NewDirectories::create(data).context(name)?;
-        if let Some(entry) = fs::read_dir(data).context(name)?.next() {
+        for entry in fs::read_dir(data).context(name)? {
             let entry = entry.context(name)?.file_name();
             let entry = entry.to_string_lossy();
+            if is_part_of_empty_volume(&entry) {
+                continue;
+            }
             let hint = if entry.starts_with(TEMP_PREFIX) {
                 " of another restore or import: if that is not running any more, delete it"
             } else {
@@ -531,7 +539,7 @@ impl NewDataDirectory {
         }
         let temporary = create_private_directory(data, TEMP_PREFIX).context(name)?;
         let is_new = !created.existed_before();
-        live::remove_on_signal(temporary.path(), is_new.then_some(data))?;
+        temporaries.add(temporary.path(), is_new.then_some(data));
         Ok(Self {
             data: data.to_owned(),
             temp_directory: temporary,
@@ -539,8 +547,18 @@ impl NewDataDirectory {
         })
     }
 
+    /// Creates the new store.
+    pub(crate) fn create_store(&self) -> Result<SledStore, CommandError> {
+        // A signal has to wait, because sled would create the removed directories again.
+        let _temporaries = Temporaries::lock();
+        Ok(SledStore::open(
+            self.store(),
+            SledOptions::create_if_missing(),
+        )?)
+    }
+
     /// Path for the new store.
-    pub(crate) fn store(&self) -> PathBuf {
+    fn store(&self) -> PathBuf {
         store_path(self.temp_directory.path())
     }
 

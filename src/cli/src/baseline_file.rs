@@ -5,9 +5,6 @@
 
 use std::path::Path;
 
-use leasehold_format::bom::strip_bom;
-use leasehold_text::characters::to_utf8;
-
 use crate::input::Input;
 use crate::output::CommandError;
 
@@ -18,8 +15,8 @@ pub(crate) fn read<T>(
     parse: fn(&[u8]) -> serde_json::Result<T>,
     refuse: impl Fn(&str) -> CommandError,
 ) -> Result<T, CommandError> {
-    let bytes = Input::new(path.to_owned()).read().map_err(unusable)?;
-    parse(strip_bom(&to_utf8(&bytes))).map_err(|error| {
+    let text = Input::new(path.to_owned()).read_text().map_err(unusable)?;
+    parse(text.as_bytes()).map_err(|error| {
         // The position and the kind of an error are enough, whereas its message can quote a long
         // value.
         let problem = if error.is_data() {

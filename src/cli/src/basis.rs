@@ -22,7 +22,6 @@ use leasehold_stores::backup::BackupReader;
 use serde_json::Value;
 
 use crate::args::tls::TlsFileArgs;
-use crate::live;
 use crate::output::{
     CommandError, Context, counted, first_names, print_message, warn, wrapped_list, wrapped_text,
 };
@@ -139,22 +138,17 @@ impl Basis {
                 entries.push(entry);
             }
         }
-        live::forget_temporary_files();
         Self::of_stored(scenario_of_entries(&entries)?, name)
     }
 
     /// Reads the cluster from the store of a data directory, and closes the store. `name` is used
     /// in messages.
-    ///
-    /// The signal handler that removes the temporary copy of the store does nothing afterwards, so
-    /// the caller must install its own.
     pub(crate) fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
         let stored = load_scenario(&*store)?;
         if let Ok(Some(state)) = records::read(&*store, None) {
             warn_of_doubt(state.doubt.map(|doubt| doubt.to_string()).as_deref());
         }
         drop(store);
-        live::forget_temporary_files();
         Self::of_stored(stored, name)
     }
 

@@ -14,6 +14,7 @@ use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold_daemon::state_machine::StateMachine;
 use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
+use leasehold_format::duration;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::setting::Scope;
 use leasehold_metadata::config::ClusterConfig;
@@ -60,7 +61,7 @@ Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
 colours in log lines.")]
 pub(crate) struct DriverArgs {
     /// End after this time, for example 90s or 1h [default: never]
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     run_for: Option<Duration>,
 
     /// Fail if the store has a cluster with another id. You can't use this flag with --store

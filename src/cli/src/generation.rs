@@ -13,6 +13,7 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
 use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS, LongestLeaseTooShort};
 
+use crate::input::read_line;
 use crate::output::{CommandError, Context, wrapped_text};
 
 /// What the operator knows of the previous generation.
@@ -112,11 +113,9 @@ pub(crate) fn ask_drivers_stopped(
         "Are all old drivers stopped? [y/N] "
     };
     let _ = write!(io::stderr(), "This {action}\n{risk}\n{question}");
-    let mut answer = String::new();
-    io::stdin()
-        .read_line(&mut answer)
-        .context("standard input")?;
-    match &*answer.trim().to_lowercase() {
+    let mut answer = Vec::new();
+    read_line(&mut io::stdin().lock(), &mut answer).context("standard input")?;
+    match &*String::from_utf8_lossy(&answer).trim().to_lowercase() {
         "y" | "yes" => Ok(Confirmation::DriversStopped),
         "c" | "copy" if offers_copy => Ok(Confirmation::NewClusterId),
         _ => Err(CommandError::Failed(

@@ -1,7 +1,8 @@
-//! `leasehold import`: creates a data directory from a cluster of Apache Ignite 3.
+//! `leasehold import`: creates a data directory from a list of leases, or from a cluster of Apache
+//! Ignite 3.
 //!
 //! The crate `leasehold-ignite` does the conversion. This module opens the inputs, tells a dump
-//! from a single batch, and prints the summary. Afterwards, commands such as `plan`, `sizes` and
+//! from other files, and prints the summary. Afterwards, commands such as `plan`, `sizes` and
 //! `outages` work on the imported cluster.
 
 use std::collections::BTreeMap;
@@ -9,17 +10,23 @@ use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use leasehold_compare::lease_file::LeaseFile;
+use leasehold_compare::listing::ListingSummary;
+use leasehold_format::codec::naive_size;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_ignite::{
     self as ignite, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
 };
-use leasehold_stores::sled::{SledOptions, SledStore};
+use leasehold_metastorage::store::StoreError;
+use leasehold_text::numbers::against_naive;
+use leasehold_text::wrap::paragraph;
 
 use crate::args::ignite::IgniteArgs;
 use crate::args::shell;
 use crate::backup::NewDataDirectory;
-use crate::input::{Input, Payload, check_doubt, read_limited};
+use crate::input::{Input, Payload, check_doubt};
+use crate::lease_input::{ColumnArgs, batch_of_listing, warn_of_json};
 use crate::live;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
@@ -28,26 +35,35 @@ use crate::output::{
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
+/// Bytes at the start of a file that show what kind of file it is.
+const START_BYTES: u64 = 1 << 10;
+
 /// Maximum number of rows in the list of zones and tables.
 const MAX_ROWS: usize = 12;
 
-/// Create a data directory from a cluster of Apache Ignite 3
+/// Create a data directory from the leases of your cluster
+///
+/// FILE can be a CSV, the listing of another database, or any other file that `leasehold compare`
+/// reads. `plan`, `check` and `run` can then simulate a cluster with these tables, nodes and
+/// leases.
 ///
 /// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a
-/// running cluster. It sends only GET requests, and all nodes must be up. Ignite's REST API does
-/// not show the leaseholders, so the import assumes that the leases are spread evenly.
+/// running cluster of Apache Ignite 3. It sends only GET requests, and all nodes must be up.
+/// Ignite's REST API does not show the leaseholders, so the import assumes that the leases are
+/// spread evenly.
 ///
 /// To get the real leases with their history and outages, import a dump of a node's metastorage,
 /// either alone or together with --ignite. You can make the dump with RocksDB's `ldb --hex scan`,
 /// or with docs/examples/Dump.java from leasehold's repository. A dump contains the passwords of
 /// the cluster in clear text, but they are not imported.
 ///
-/// You can also import files that contain one batch each, in any format. Give the oldest file
-/// first.
+/// You can also import files that contain one batch of Ignite each, in any format. Give the oldest
+/// file first.
 ///
 /// If the import fails or you press Ctrl-C, it removes what it has written.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
+  leasehold import topics.txt --data mine
   leasehold import --ignite http://127.0.0.1:10300 --data mine
   leasehold import --ignite https://db1:10400 --trusted-ca-file ca.pem \\
       --user admin --password-file password.txt --data mine
@@ -55,9 +71,12 @@ const MAX_ROWS: usize = 12;
   leasehold import dump.txt --data mine --skip-damaged
   leasehold import older.bin newer.bin --data mine")]
 pub(crate) struct Import {
-    /// One dump, or files of single batches. `-` is standard input, the default without --ignite
+    /// One list of leases, one dump, or files of single batches. `-` is standard input, the
+    /// default without --ignite
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    columns: ColumnArgs,
     /// Data directory to create. An existing directory must be empty
     #[arg(long, value_name = "DIR", default_value = shell::DEFAULT_DATA)]
     data: PathBuf,
@@ -94,34 +113,40 @@ impl Import {
             output::warn("standard input is not read: if it has a dump, add the argument `-`");
         }
         let directory = NewDataDirectory::prepare(&self.data)?;
+        let mut list = None;
         let summary = {
-            let store = SledStore::open(directory.store(), SledOptions::create_if_missing())?;
+            let store = directory.create_store()?;
             let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
             importer.set_lenient(self.lenient);
             if let Some(api) = &api {
                 importer.read_cluster(api)?;
             }
             for file in &self.files {
-                self.read(file, api.is_some(), &mut importer)?;
+                list = self.read(file, api.is_some(), &mut importer)?;
             }
             importer.finish()?
         };
         directory.finish()?;
         let data = self.data.display().to_string();
         if !self.json {
-            return output::print(&describe(&summary, &data));
+            return output::print(&match &list {
+                Some(list) => describe_list(&summary, list, &data),
+                None => describe(&summary, &data),
+            });
         }
         let mut document = serde_json::json!(summary);
         document["data"] = data.into();
+        document["listing"] = serde_json::json!(list.and_then(|list| list.listing));
         output::print_json(&document)
     }
 
+    /// Passes a file to the importer. Returns more about it if it is a list of leases.
     fn read(
         &self,
         file: &Path,
         must_be_dump: bool,
         importer: &mut Importer<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Option<ImportedList>, CommandError> {
         let input = Input::new(file.to_owned());
         let name = input.name();
         if file.is_dir() {
@@ -140,28 +165,76 @@ impl Import {
         let mut start = Vec::new();
         let read = rest
             .by_ref()
-            .take(ignite::DETECTION_BYTES)
+            .take(START_BYTES.max(ignite::DETECTION_BYTES))
             .read_to_end(&mut start);
         if read.context(&name)? == 0 {
             let why = format!("it is empty. {NOT_FLUSHED}");
             return Err(CommandError::with_context(name, why));
         }
-        let whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
+        let mut whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
         if ignite::is_dump(&start) {
-            if self.files.len() != 1 {
-                return Err(CommandError::Usage(format!(
-                    "{name} is a dump: import it without other files"
-                )));
-            }
-            Ok(importer.read_dump(name, whole, self.skip_damaged)?)
-        } else if must_be_dump {
-            Err(CommandError::Usage(format!(
-                "{name} is not a dump, because it does not start with 0x: import single batches without --ignite"
-            )))
-        } else {
-            read_batch(name, whole, self.lenient, importer)
+            self.check_only_file(&name, "a dump")?;
+            self.columns.warn_if_given();
+            importer.read_dump(name, whole, self.skip_damaged)?;
+            return Ok(None);
         }
+        if must_be_dump {
+            return Err(CommandError::Usage(format!(
+                "{name} is not a dump, because it does not start with 0x: import other files without --ignite"
+            )));
+        }
+        let file = self.columns.read(&name, &mut whole, MAX_BATCH_BYTES);
+        let (batch, notes, listing) = match file.map_err(|error| hint_at_hex(error, &start))? {
+            LeaseFile::Binary(bytes) => {
+                add_batch(name, bytes, self.lenient, importer)?;
+                return Ok(None);
+            }
+            LeaseFile::Json(batch) => {
+                warn_of_json(&name, &batch);
+                (batch, Vec::new(), None)
+            }
+            LeaseFile::Listing(listing) => {
+                let (batch, notes) = batch_of_listing(&name, &listing)?;
+                (batch, notes, Some(listing.summary().clone()))
+            }
+        };
+        self.check_only_file(&name, "a list of leases")?;
+        importer.add_list(name, &batch)?;
+        Ok(Some(ImportedList {
+            naive_bytes: naive_size(&batch) as u64,
+            notes,
+            listing,
+        }))
     }
+
+    fn check_only_file(&self, name: &str, kind: &str) -> Result<(), CommandError> {
+        if self.files.len() > 1 {
+            return Err(CommandError::Usage(format!(
+                "{name} is {kind}: import it without other files"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// What the summary says about a list of leases, in addition to the [`Summary`].
+struct ImportedList {
+    naive_bytes: u64,
+    /// Sentences on how the list was read.
+    notes: Vec<String>,
+    /// `None` for JSON lines.
+    listing: Option<ListingSummary>,
+}
+
+/// Extends the error for a file that `ldb` may have printed without `--hex`, as `key : value`.
+fn hint_at_hex(error: CommandError, start: &[u8]) -> CommandError {
+    if !String::from_utf8_lossy(start).contains(" : ") {
+        return error;
+    }
+    CommandError::Failed(format!(
+        "{}. For a dump of Ignite, give the output of `ldb --hex scan`",
+        error.message()
+    ))
 }
 
 /// Whether standard input is a pipe, or a file with content.
@@ -177,20 +250,20 @@ fn is_stdin_redirected() -> bool {
     input.is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0)
 }
 
-fn read_batch(
+fn add_batch(
     name: String,
-    input: impl Read,
+    bytes: Vec<u8>,
     is_lenient: bool,
     importer: &mut Importer<'_>,
 ) -> Result<(), CommandError> {
     let with_hint = |error: CommandError| {
         CommandError::Failed(format!(
-            "{}. Expected a lease batch, or the output of `ldb --hex scan`, which starts with 0x",
-            error.message()
+            "{}. {}, or give the output of `ldb --hex scan`, which starts with 0x",
+            error.message(),
+            LeaseFile::OTHER_FORMS
         ))
     };
-    let bytes = read_limited(input, MAX_BATCH_BYTES).context(&name);
-    let payload = Payload::new(name.clone(), bytes.map_err(with_hint)?, None)?;
+    let payload = Payload::new(name.clone(), bytes, None)?;
     let decoded = payload.decode_lenient().map_err(with_hint)?;
     check_doubt(&name, decoded.doubt.as_ref(), is_lenient)?;
     Ok(importer.add_single_batch(name, payload.payload(), decoded)?)
@@ -202,12 +275,41 @@ impl From<ImportError> for CommandError {
             ImportError::DamagedLine { .. } => {
                 format!("{error}. Make a new dump, or import the other lines with --skip-damaged")
             }
+            ImportError::Store(StoreError::TooLarge { .. }) => {
+                format!("{error}. Nothing was imported: import fewer tables")
+            }
             ImportError::Store(_) => format!(
                 "{error}. Nothing was imported: free some space, or choose another disk with --data"
             ),
             ImportError::Input { .. } => error.to_string(),
         })
     }
+}
+
+fn describe_list(summary: &Summary, list: &ImportedList, data: &str) -> String {
+    let mut objects = counted(summary.tables, "table");
+    if summary.zones > 0 {
+        objects += &format!(" and {}", counted(summary.zones, "distribution zone"));
+    }
+    let size = bytes(summary.batch_bytes as f64);
+    let saving = against_naive(summary.batch_bytes, list.naive_bytes);
+    let lines = [
+        ("leases", format!("{} of {objects}", count(summary.leases))),
+        ("nodes", count(summary.nodes.len() as u64)),
+        ("batch", format!("{size} in compact, {saving}")),
+    ];
+    let lines = lines
+        .map(|(name, value)| format!("{name:16}{value}\n"))
+        .concat();
+    let assumptions = "The replicas and the settings are assumed, with leasehold's own driver.";
+    let notes = list.notes.iter().map(String::as_str).chain([assumptions]);
+    let notes: String = notes.map(paragraph).collect();
+    let objects = list_objects(&summary.objects);
+    let data = shell::flag("data", data);
+    let next = paragraph(&format!(
+        "Continue with `leasehold plan{data}` or `leasehold run{data}`."
+    ));
+    format!("{lines}\n{objects}\n{notes}{next}")
 }
 
 fn describe(summary: &Summary, data: &str) -> String {

@@ -21,7 +21,6 @@ use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 use crate::args::shell::{data_flag, flag};
 use crate::args::user_settings::UserSettings;
 use crate::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
-use crate::live;
 use crate::output::{self, CommandError, counted};
 use crate::output_file::{self, close_store_to_other_users};
 use crate::query::SourceArgs;
@@ -83,7 +82,6 @@ pub(crate) struct Init {
 
 impl Init {
     pub(crate) fn run(self, given: &UserSettings) -> Result<(), CommandError> {
-        live::abort_on_signal()?;
         check_real_settings(given)?;
         let request = InitRequest {
             settings: given.settings.config_values(),

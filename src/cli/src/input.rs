@@ -5,20 +5,17 @@
 //! devices.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use leasehold_format::bom::strip_bom;
+use leasehold_compare::lease_file::MAX_FILE_BYTES;
 use leasehold_format::codec::breakdown::{SizeBreakdown, analyze_decoded};
 use leasehold_format::codec::{self, DecodeError, Decoded, Format, record};
+use leasehold_format::encoding::{self, read_limited, too_large};
 use leasehold_stores::backup::is_backup;
 
 use crate::args::shell::flag;
 use crate::output::{CommandError, Context, warn};
-
-/// The largest input that is read into memory. It is enough for more than 5,000,000 leases in the
-/// largest format.
-const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// Largest file with a report or a password.
 pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
@@ -26,20 +23,23 @@ pub(crate) const MAX_SETTINGS_BYTES: u64 = 1 << 20;
 /// The largest scenario or `--config` file. It is enough for more than 100,000 operations.
 pub(crate) const MAX_SCENARIO_BYTES: u64 = 16 << 20;
 
-/// Reads a text file of at most `max_bytes`, without its byte order mark.
+/// The longest line of a streamed response, or of an answer on the terminal.
+const MAX_LINE_BYTES: u64 = 16 << 20;
+
+/// Reads a text file of at most `max_bytes`.
 pub(crate) fn read_text(path: &Path, max_bytes: u64) -> io::Result<String> {
-    let bytes = read_limited(File::open(path)?, max_bytes)?;
-    String::from_utf8(strip_bom(&bytes).to_vec()).map_err(io::Error::other)
+    encoding::read_text(File::open(path)?, max_bytes)
 }
 
-/// Reads to the end. Fails above `max_bytes`, also for a pipe or a device.
-pub(crate) fn read_limited(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if input.take(max_bytes + 1).read_to_end(&mut bytes)? as u64 > max_bytes {
-        let why = format!("more than {max_bytes} bytes, the limit of this command");
+/// Appends the rest of the current line to `line`, with its line break. Returns the number of
+/// bytes, which is 0 at the end of the input. Fails above [`MAX_LINE_BYTES`].
+pub(crate) fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
+    let length = input.take(MAX_LINE_BYTES + 1).read_until(b'\n', line)?;
+    if length as u64 > MAX_LINE_BYTES {
+        let why = format!("a line has {}", too_large(MAX_LINE_BYTES));
         return Err(io::Error::other(why));
     }
-    Ok(bytes)
+    Ok(length)
 }
 
 /// A file, or standard input if the path is `-`.
@@ -78,9 +78,24 @@ impl Input {
         Ok(Box::new(stdin))
     }
 
+    /// Opens an input that may have at most [`MAX_FILE_BYTES`]. A larger file is refused without
+    /// reading it, but the reader must still count the bytes, because a pipe has no known size.
+    pub(crate) fn open_limited(&self) -> Result<Box<dyn Read + Send>, CommandError> {
+        let size = self.path.metadata().map_or(0, |file| file.len());
+        if !self.is_stdin() && size > MAX_FILE_BYTES {
+            return Err(too_large(MAX_FILE_BYTES)).context(self.name());
+        }
+        self.open()
+    }
+
     /// Reads the whole input. Fails above 1 GiB.
     pub(crate) fn read(&self) -> Result<Vec<u8>, CommandError> {
-        read_limited(self.open()?, MAX_INPUT_BYTES).context(self.name())
+        read_limited(self.open_limited()?, MAX_FILE_BYTES).context(self.name())
+    }
+
+    /// Reads the whole input as text. Fails above 1 GiB.
+    pub(crate) fn read_text(&self) -> Result<String, CommandError> {
+        encoding::read_text(self.open_limited()?, MAX_FILE_BYTES).context(self.name())
     }
 }
 

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod abort;
 mod args;
 mod axis;
 mod backup;
@@ -30,6 +31,7 @@ mod help;
 mod import;
 mod init;
 mod input;
+mod lease_input;
 mod live;
 mod node;
 mod outage_table;

@@ -4,15 +4,13 @@
 //! lines.
 
 use std::fmt;
-use std::fs;
 use std::io::{self, IsTerminal};
-use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use leasehold_format::quoting::limit_to_one_entry;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tracing_subscriber::field::RecordFields;
@@ -24,7 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::output::{
     self, BlockingWriter, CommandError, Context, EscapingWriter, LogFormat, MessageWriter,
-    StatusLineGuard, clear_status_line, escape_control, is_json, print_message,
+    StatusLineGuard, is_json,
 };
 use crate::output_queue;
 use crate::repeated_warnings::RepeatedWarnings;
@@ -165,19 +163,19 @@ impl LogArgs {
     }
 }
 
-/// Escapes control characters in the fields of a log line. Escaping the whole line would break its
-/// colours.
+/// Shortens the fields of a log line, and escapes their control characters. Escaping the whole line
+/// would break its colours.
 struct EscapedFields;
 
 impl<'a> FormatFields<'a> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&escape_control(&text))
+        writer.write_str(&limit_to_one_entry(&text))
     }
 }
 
-/// Starts a tokio runtime with `threads` worker threads, and catches signals from now on.
+/// Starts a tokio runtime with `threads` worker threads, and takes over the signals.
 pub(crate) fn start_runtime(threads: usize) -> Result<(Runtime, Signals), CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
@@ -186,8 +184,7 @@ pub(crate) fn start_runtime(threads: usize) -> Result<(Runtime, Signals), Comman
         .enable_all()
         .build()
         .context("can't start the async runtime")?;
-    let signals = runtime.block_on(async { Signals::catch() });
-    Ok((runtime, signals.context("can't catch signals")?))
+    Ok((runtime, Signals::take_over()))
 }
 
 /// Ends the process with exit code 0 at a signal. For commands that run until interrupted.
@@ -196,67 +193,6 @@ pub(crate) fn exit_on_signal() -> Result<(), CommandError> {
         signals.wait().await;
         std::process::exit(0);
     })
-}
-
-/// Ends the process with the exit code of a signal. For commands that have no partial result.
-pub(crate) fn abort_on_signal() -> Result<(), CommandError> {
-    handle_signals(|mut signals| async move {
-        let signal = signals.wait().await;
-        clear_status_line();
-        print_message(&signal.to_string());
-        signal.exit()
-    })
-}
-
-/// A temporary file or directory, and its parent if that is to be removed too when it is empty.
-type Temporary = (PathBuf, Option<PathBuf>);
-
-/// The temporary files and directories that are removed if a signal ends the process.
-static TEMPORARY: Mutex<Vec<Temporary>> = Mutex::new(Vec::new());
-
-/// How often the signal handler tries to remove a temporary directory. An attempt can fail because
-/// another thread is still creating files in it.
-const MAX_REMOVE_ATTEMPTS: u32 = 10;
-
-/// From now on, a signal removes this file or directory before it ends the process, and then
-/// `parent` if that is empty.
-pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(), CommandError> {
-    let mut temporary = TEMPORARY.lock().unwrap_or_else(PoisonError::into_inner);
-    temporary.push((path.to_owned(), parent.map(Path::to_owned)));
-    // An earlier call has installed the handler, which removes everything in the list.
-    if temporary.len() > 1 {
-        return Ok(());
-    }
-    handle_signals(|mut signals| async move {
-        let signal = signals.wait().await;
-        let temporary = TEMPORARY.lock().unwrap_or_else(PoisonError::into_inner);
-        if temporary.is_empty() {
-            return;
-        }
-        for (path, parent) in temporary.iter() {
-            let remove = || fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
-            let _ = (0..MAX_REMOVE_ATTEMPTS).find(|_| remove().is_ok());
-            let _ = parent.as_ref().map(fs::remove_dir);
-        }
-        print_message(&format!("{signal}: temporary files are removed"));
-        signal.exit()
-    })
-}
-
-/// Blocks until the process exits if the signal handler is removing temporary files, and otherwise
-/// returns at once. The removal can make the running command fail, but the exit code must be that
-/// of the signal.
-pub(crate) fn wait_for_removal() {
-    drop(TEMPORARY.lock());
-}
-
-/// Undoes [`remove_on_signal`] once the temporary files are gone. Its handler then no longer ends
-/// the process at a signal, so the caller must install another one.
-pub(crate) fn forget_temporary_files() {
-    TEMPORARY
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clear();
 }
 
 /// Handles the signals of this process in the background, until it ends.

@@ -5,6 +5,7 @@
 //! printed tables.
 
 use std::borrow::Cow;
+use std::env;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::process::ExitCode;
@@ -14,9 +15,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_format::model::time::DurationExt;
+use leasehold_format::quoting;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
-use leasehold_text::characters;
 pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor, rounded_time};
 pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
@@ -80,6 +81,7 @@ impl CommandError {
             Self::Usage(message) => (message, USAGE_EXIT_CODE),
             Self::Failed(message) => (message, 1),
         };
+        let message = limit_message(message);
         if is_json() {
             tracing::error!("{message}");
         } else {
@@ -197,15 +199,43 @@ pub(crate) fn print_message(message: &str) {
 
 /// Prints a warning to standard error, or logs it if the log is JSON.
 pub(crate) fn warn(message: impl Display) {
+    let message = limit_message(message.to_string());
     if is_json() {
         return tracing::warn!("{message}");
     }
     print_above_status(&wrapped_message(&format!("warning: {message}")));
 }
 
+/// Shortens what an error or a warning quotes, and lets no line break from input begin a line.
+fn limit_message(mut message: String) -> String {
+    let values = given_values_with_line_breaks();
+    if values.is_empty() {
+        return quoting::limit_message(&message);
+    }
+    // Messages name files and flags without backticks, and may show only a part of a value. So we
+    // can't tell whether a remaining line break is our own.
+    for value in values {
+        message = message.replace(&value, &quoting::escape_control(&value, &[]));
+    }
+    quoting::limit_to_one_entry(&message)
+}
+
+/// The arguments of this process and the values of its variables that have a line break.
+fn given_values_with_line_breaks() -> Vec<String> {
+    let variables = env::vars_os().filter_map(|(name, value)| {
+        let name = name.to_str()?;
+        (name.starts_with("LEASEHOLD_") || name.starts_with("ETCDCTL_")).then_some(value)
+    });
+    env::args_os()
+        .chain(variables)
+        .map(|value| value.to_string_lossy().into_owned())
+        .filter(|value| value.contains('\n'))
+        .collect()
+}
+
 /// Escapes the control characters in lines of text, because a name may contain terminal commands.
 pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
-    characters::escape_control(text, &['\n', '\t'])
+    quoting::escape_control(text, &['\n', '\t'])
 }
 
 /// An output that escapes control characters. Each write must have whole characters.

@@ -1,14 +1,17 @@
 //! The files that commands write. Even with `--force`, an output never replaces a part of a store,
 //! or another file that the command uses.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
 
 use leasehold_daemon::recovery::{INSTANCE_FILE, close_to_other_users, store_path};
-use leasehold_stores::files::{directory_of, is_same_file, link_chain, write_atomically};
+use leasehold_stores::atomic_file::{AtomicFile, Readers};
+use leasehold_stores::files::{directory_of, is_same_file, link_chain};
 use leasehold_stores::links::check_symlink;
 use leasehold_stores::sled::{is_database_file, is_store};
 
+use crate::abort::Temporaries;
 use crate::output::{CommandError, Context, warn};
 
 /// Makes the store in the directory `data` private, or warns if its file system does not allow
@@ -62,7 +65,27 @@ pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), Co
 /// calls [`check`] first.
 pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
     check(file, force, &[])?;
-    write_atomically(file, bytes).context(file.display())
+    write_unchecked(file, bytes).context(file.display())
+}
+
+/// Creates or replaces a file through an [`AtomicFile`]. A device or a pipe is written to directly.
+fn write_unchecked(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
+        return File::options().write(true).open(path)?.write_all(bytes);
+    }
+    let mut file = create(path, Readers::All)?;
+    file.write_all(bytes)?;
+    file.commit(true).map(drop)
+}
+
+/// Begins an [`AtomicFile`] that a signal removes while it is incomplete.
+pub(crate) fn create(path: &Path, readers: Readers) -> io::Result<AtomicFile> {
+    let mut temporaries = Temporaries::lock();
+    let file = AtomicFile::create(path, readers)?;
+    if let Some(temporary) = file.temporary_path() {
+        temporaries.add(temporary, None);
+    }
+    Ok(file)
 }
 
 /// Refuses a file or a directory that is in a store or would be created there, and the instance

@@ -18,7 +18,7 @@ use leasehold_daemon::server::auth::OwnerToken;
 use leasehold_embed::bearer::{BearerTokens, random_token};
 use leasehold_embed::http_client::ServerUrl;
 use leasehold_embed::sockets::host_name;
-use leasehold_stores::files::{create_private_directory, file_id};
+use leasehold_stores::files::{create_temporary_directory, file_id};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -61,7 +61,7 @@ impl OwnerFiles {
     }
 
     fn create_in_temporary_directory(url: &str) -> io::Result<Self> {
-        let directory = create_private_directory(&std::env::temp_dir(), "leasehold-")?;
+        let directory = create_temporary_directory("leasehold-")?;
         let mut files = Self::create_in(directory.path(), "admin", url)?;
         files.temporary = Some(directory);
         Ok(files)

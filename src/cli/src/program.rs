@@ -40,7 +40,7 @@ use crate::replay::Replay;
 use crate::run::Run;
 use crate::scenarios::{Completions, Manual, Scenarios};
 use crate::store_bench::StoreBench;
-use crate::{args, build_info, help, live, output_queue};
+use crate::{abort, args, build_info, help, output_queue, signals};
 
 /// A lease manager for cluster metadata: simulate it, run it and measure it
 #[derive(Debug, Parser)]
@@ -78,7 +78,7 @@ enum Command {
     Encode(Encode),
     Inspect(Inspect),
     #[command(visible_alias = "bench")]
-    Compare(Compare),
+    Compare(Box<Compare>),
     StoreBench(StoreBench),
     Completions(Completions),
     Man(Manual),
@@ -159,6 +159,10 @@ fn check_wall_clock() -> Result<(), CommandError> {
 pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCode {
     build_info::set(commit, scenarios);
     hide_caught_panics_of_sled();
+    // This comes first, because even parsing the arguments can wait for a settings file.
+    if let Err(error) = signals::catch(abort::abort) {
+        return CommandError::with_context("can't catch signals", error).report();
+    }
     let (arguments, given) = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
@@ -167,7 +171,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
     let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            live::wait_for_removal();
+            abort::wait_for_removal();
             // Let the queue of log lines drain first, because a full queue would drop the error
             // message.
             output_queue::flush();

@@ -17,6 +17,7 @@ use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::MAX_ROWS_PER_PACKET;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold_format::duration;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_replay::{Event, HolderPage, Options, Peer, ReplayError, Routes, Transfer};
@@ -36,9 +37,9 @@ use crate::signals::Signals;
 
 /// Send the requests in a CSV file to their leaseholders
 ///
-/// Each row has the form `table,key,cost`, for example `7,user42,3`. The file may have a header.
-/// The hash of the key selects the partition, and the node process that holds the partition's lease
-/// counts the request. Use `leasehold hot` to see the result.
+/// Each row has the form `table,key,cost`, for example `7,user42,3`. With a header, the columns can
+/// have any order. The hash of the key selects the partition, and the node process that holds the
+/// partition's lease counts the request. Use `leasehold hot` to see the result.
 ///
 /// If a lease moves, its rows are sent to the new holder. Rows that get no reply are not sent
 /// again, so that no row is counted twice. If a row is invalid, the command sends the rows before
@@ -69,7 +70,7 @@ pub(crate) struct Replay {
     min_rows: u64,
     /// How long to wait for a partition that no node serves. After this time, its rows count as
     /// refused
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
     wait: Duration,
     #[command(flatten)]
     protocol: ProtocolArgs,
@@ -113,6 +114,7 @@ impl Replay {
             _ => "{bar:16} {percent} %, {eta} left, {wide_msg}",
         });
         bar.set_length(size);
+        let file = Box::new(bar.wrap_read(file));
         let status_line = StatusLineGuard::new(&bar);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -198,7 +200,7 @@ async fn send_rows(
     name: &str,
     bar: &ProgressBar,
 ) -> Result<Option<CommandError>, CommandError> {
-    let mut signals = Signals::catch().context("can't catch signals")?;
+    let mut signals = Signals::take_over();
     let mut on_event = |event| show(event, bar);
     let (stop, stopped) = oneshot::channel();
     let mut running = transfer.run(file, stopped, &mut on_event);
@@ -229,7 +231,6 @@ async fn send_rows(
 
 fn show(event: Event, bar: &ProgressBar) {
     match event {
-        Event::Read { bytes } => bar.inc(bytes as u64),
         Event::Progress {
             counted: rows,
             is_waiting,

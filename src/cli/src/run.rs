@@ -14,6 +14,7 @@ use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_format::codec::Format;
+use leasehold_format::duration;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -88,7 +89,7 @@ pub(crate) struct Run {
     speed: Speed,
 
     /// End after this cluster time [default: with the scenario, or never]
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     run_for: Option<Duration>,
 
     /// Change the stored cluster to the given size and seed

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
+use leasehold_format::model::ids::shorten;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::Scenario;
+use leasehold_scenario::did_you_mean;
 use leasehold_scenario::{FileError, SettingsFile, Source};
 use leasehold_sim_runtime::steps_clock_beyond;
 use leasehold_stores::files::NewDirectories;
@@ -181,14 +183,11 @@ pub(crate) fn warn_of_limited_steps(scenario: &Scenario) {
 
 fn unknown_scenario(name: &str) -> CommandError {
     let names = build_info::scenarios().iter().map(|(known, _)| *known);
-    let likeness = |known: &&str| strsim::normalized_damerau_levenshtein(known, name);
-    let nearest = names.max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
-    let hint = nearest.filter(|known| likeness(known) >= 0.5);
-    let hint = hint.map(|known| format!(": did you mean `{known}`?"));
+    let hint = did_you_mean(" ", name, names);
     CommandError::Usage(format!(
-        "there is no scenario `{name}`{} `leasehold scenarios` lists the built-in ones; for a file, \
+        "there is no scenario `{}`:{hint} `leasehold scenarios` lists the built-in ones; for a file, \
          give a path that ends with .toml",
-        hint.unwrap_or_else(|| ":".to_owned()),
+        shorten(name)
     ))
 }
 

@@ -1,10 +1,12 @@
 //! Signals that end a command.
 //!
-//! [`Signals`] hides the differences between Unix and Windows. Each command decides what a signal
-//! means for it, mostly with the helpers in `live.rs`.
+//! [`catch`] receives them for the whole process, from its start. Without a handler, the first
+//! process of a container would ignore them. A command that can end in a better way than at once
+//! takes them over with [`Signals`].
 
 use std::fmt::{self, Display};
 use std::io;
+use std::sync::{Mutex, PoisonError};
 
 #[cfg(unix)]
 use tokio::signal::unix::Signal;
@@ -14,6 +16,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::signal::unix::signal;
 #[cfg(windows)]
 use tokio::signal::windows::{CtrlC, ctrl_c};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// A signal that ends a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,12 +57,56 @@ impl Display for EndSignal {
     }
 }
 
-/// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. On Windows only Ctrl-C is
-/// caught.
+/// The sender to the latest [`Signals`].
+static SUBSCRIBER: Mutex<Option<UnboundedSender<EndSignal>>> = Mutex::new(None);
+
+/// Catches signals on a thread of its own, until the process ends. A signal goes to [`Signals`] if
+/// the command holds one, and otherwise to `abort`.
+#[allow(clippy::disallowed_methods, reason = "the command may block")]
+pub(crate) fn catch(abort: fn(EndSignal) -> !) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    let mut handlers = runtime.block_on(async { Handlers::install() })?;
+    std::thread::Builder::new().spawn(move || {
+        loop {
+            let signal = runtime.block_on(handlers.wait());
+            let subscriber = SUBSCRIBER.lock().unwrap_or_else(PoisonError::into_inner);
+            let sent = subscriber.as_ref().map(|sender| sender.send(signal));
+            if !matches!(sent, Some(Ok(()))) {
+                abort(signal);
+            }
+        }
+    })?;
+    Ok(())
+}
+
+/// The signals of the process, for a command that handles them itself. While this value exists, a
+/// signal does not end the process.
+#[derive(Debug)]
+pub(crate) struct Signals(UnboundedReceiver<EndSignal>);
+
+impl Signals {
+    /// Receives all signals from now on, instead of any earlier `Signals`.
+    pub(crate) fn take_over() -> Self {
+        let (sender, receiver) = unbounded_channel();
+        *SUBSCRIBER.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+        Self(receiver)
+    }
+
+    /// Waits for a signal.
+    pub(crate) async fn wait(&mut self) -> EndSignal {
+        match self.0.recv().await {
+            Some(signal) => signal,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// The handlers of SIGINT, SIGTERM and SIGHUP. On Windows only Ctrl-C is caught.
 ///
 /// A signal that was ignored when the process started stays ignored. `nohup` relies on that.
-#[derive(Debug)]
-pub(crate) struct Signals {
+struct Handlers {
     #[cfg(unix)]
     interrupt: Option<Signal>,
     #[cfg(unix)]
@@ -70,9 +117,9 @@ pub(crate) struct Signals {
     interrupt: CtrlC,
 }
 
-impl Signals {
+impl Handlers {
     /// Starts to catch the signals. It must be called within a tokio runtime.
-    pub(crate) fn catch() -> io::Result<Self> {
+    fn install() -> io::Result<Self> {
         // Catch SIGXFSZ, so that a write beyond the limit of `ulimit -f` fails with an error
         // instead of killing the process.
         #[cfg(unix)]
@@ -91,7 +138,7 @@ impl Signals {
 
     /// Waits for a signal.
     #[cfg(unix)]
-    pub(crate) async fn wait(&mut self) -> EndSignal {
+    async fn wait(&mut self) -> EndSignal {
         tokio::select! {
             () = receive(self.interrupt.as_mut()) => EndSignal::Interrupt,
             () = receive(self.terminate.as_mut()) => EndSignal::Terminate,
@@ -101,7 +148,7 @@ impl Signals {
 
     /// Waits for a signal.
     #[cfg(windows)]
-    pub(crate) async fn wait(&mut self) -> EndSignal {
+    async fn wait(&mut self) -> EndSignal {
         self.interrupt.recv().await;
         EndSignal::Interrupt
     }

@@ -11,6 +11,7 @@ use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_embed::clock::monotonic as now;
+use leasehold_format::duration;
 use leasehold_format::model::time::{DurationExt, as_micros};
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
@@ -81,7 +82,7 @@ pub(crate) struct StoreBench {
     renewals: u32,
     /// Minimum time to measure each row of the report. A measurement can end earlier once it has
     /// written 8 MiB [default: 250ms with sled, 1s with etcd]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     time: Option<Duration>,
     /// Also show the number of renewals
     #[arg(long, conflicts_with = "json")]

@@ -126,7 +126,7 @@ pub(crate) fn describe_gaps(gaps: &Gaps) -> String {
 }
 
 /// A copy of a batch in which the partitions of each table and zone are numbered from 0.
-pub(crate) fn with_consecutive_partitions(batch: &LeaseBatch) -> LeaseBatch {
+pub fn with_consecutive_partitions(batch: &LeaseBatch) -> LeaseBatch {
     let rows = batch.rows().contiguous();
     let mut renumbered = Vec::with_capacity(rows.len());
     for object in rows.chunk_by(|a, b| a.group().same_object(b.group())) {

@@ -9,9 +9,9 @@
 //! own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches.
 //! [`steps`] and [`gaps`] give only sizes.
 //!
-//! A [`subject`] is the batch to measure, which can come from [`csv_leases`] or a [`generator`].
-//! The results are printed as a [`table`] within an [`overview`]. [`report`] is the entry point of
-//! the library.
+//! A [`subject`] is the batch to measure, which can come from a [`generator`], or from a
+//! [`lease_file`] such as the [`listing`] of another system. The results are printed as a [`table`]
+//! within an [`overview`]. [`report`] is the entry point of the library.
 //!
 //! The commands are compiled without optimisation, and generic code is compiled in the crate that
 //! calls it. So the functions that a command calls are not generic, and no task is built outside of
@@ -21,11 +21,12 @@
 #![warn(unreachable_pub)]
 
 pub mod codec;
-pub mod csv_leases;
 pub mod exchange;
 pub mod formats;
 pub mod gaps;
 pub mod generator;
+pub mod lease_file;
+pub mod listing;
 pub mod overview;
 mod page_faults;
 pub mod renewals;

@@ -43,7 +43,6 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
         }
     }
     let warnings = [
-        subject.warning(),
         times.rounds.busy_warning(),
         times.rounds.page_fault_warning().map(str::to_owned),
         cfg!(debug_assertions).then(|| DEBUG_WARNING.to_owned()),
@@ -51,7 +50,10 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
     Ok(Report {
         overview: Overview::new(subject, times),
         gaps: subject.gaps_text(),
-        warnings: warnings.into_iter().flatten().collect(),
+        warnings: subject
+            .warnings()
+            .chain(warnings.into_iter().flatten())
+            .collect(),
     })
 }
 

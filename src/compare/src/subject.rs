@@ -1,17 +1,15 @@
 //! Loads the batch that a comparison measures: from a named workload, a generator, or a file.
 //!
 //! A [`Subject`] is that batch together with what a report must say about it, such as its origin,
-//! its gaps, and the starts that had to be assumed because a CSV does not give them.
+//! its gaps, and the starts that had to be assumed because a listing does not give them.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs::File;
-use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, DecodeError, Format, record};
@@ -20,36 +18,26 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
-use leasehold_text::characters::to_utf8;
-use leasehold_text::json_lines;
+use leasehold_text::json_lines::{self, MAX_LEASES};
 use leasehold_text::numbers::against_naive;
 use leasehold_text::time::short_duration;
 use leasehold_text::wrap::{paragraph, wrapped_text};
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::csv_leases::{self, CsvLeases};
 use crate::gaps::{Gaps, describe_gaps, with_consecutive_partitions};
 use crate::generator::Generator;
+use crate::lease_file::{LeaseFile, MAX_FILE_BYTES};
+use crate::listing::{ColumnNames, DEFAULT_AGE, Listing, ListingSummary};
 
 /// The default batch, which is fitted to the sizes in IGNITE-23496.
 pub const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
-
-/// A larger batch would take too much time and memory.
-pub const MAX_LEASES: u64 = 4_000_000;
-
-/// Enough for [`MAX_LEASES`] in the largest format.
-const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// `compact` needs fewer bytes for young leases, so below this age a report also shows the sizes
 /// after a month. From about this age on, the age of a lease takes the same five bytes as after a
 /// month.
 const MAX_YOUNG_AGE: Duration = Duration::from_secs(3 * 86_400);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
-
-/// The age of the oldest leases for which a CSV gives no start, unless the user chooses one. The
-/// workload `reference` has the same age.
-const DEFAULT_AGE: Duration = Duration::from_secs(5);
 
 /// The sizes that a batch with generated starts has when its leases are a month old, bytes.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -89,7 +77,7 @@ impl AgedSizes {
     }
 }
 
-/// Describes the leases for which a CSV gives no start. They get random ages instead.
+/// Describes the leases for which a listing gives no start. They get random ages instead.
 #[derive(Clone, Debug, Serialize)]
 pub struct AssumedStarts {
     /// The number of leases without a start.
@@ -97,7 +85,7 @@ pub struct AssumedStarts {
     /// The highest age that these leases get, milliseconds.
     pub max_age_ms: u64,
     #[serde(skip)]
-    file: Arc<CsvLeases>,
+    file: Arc<Listing>,
 }
 
 impl AssumedStarts {
@@ -124,8 +112,9 @@ pub struct Subject {
     aged: Option<AgedSizes>,
     assumed_starts: Option<AssumedStarts>,
     gaps: Option<Gaps>,
-    /// A warning about the input file, such as a missing column.
-    problem: Option<String>,
+    listing: Option<ListingSummary>,
+    /// Warnings about the input file, such as a missing column.
+    problems: Vec<String>,
     doubt: Option<DecodeError>,
 }
 
@@ -187,73 +176,67 @@ impl Subject {
 
     /// Reads a file as `leasehold compare FILE` does.
     ///
-    /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, or a CSV
-    /// with the columns `table,partition,holder,start,expiration`. In a CSV, the partitions of each
-    /// table are renumbered from 0, and they can have names. The times are optional: a lease
-    /// without a start is assumed to be up to 5 s old.
+    /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, a CSV
+    /// with the columns `table,partition,holder,start,expiration`, or the listing of another
+    /// database. In the last two, the partitions of each table are renumbered from 0, and they can
+    /// have names. The times are optional: a lease without a start is assumed to be up to 5 s old.
     ///
     /// # Errors
     /// If the file can't be read, is invalid, leaves a holder open, or is larger than 1 GiB. The
     /// limits of [`new`](Self::new) apply too.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
         let name = path.as_ref().display().to_string();
-        let bytes =
-            read_file(path.as_ref()).map_err(|error| SubjectError(format!("{name}: {error}")))?;
-        let subject = Self::parse(&name, &bytes)?;
+        let failed = |error: &dyn Error| SubjectError(format!("{name}: {error}"));
+        let mut input = File::open(path).map_err(|error| failed(&error))?;
+        let file = LeaseFile::read(&mut input, &ColumnNames::default(), MAX_FILE_BYTES);
+        let subject = Self::from_file(&name, file.map_err(|error| failed(&error))?)?;
         match subject.doubt() {
             Some(doubt) => Err(SubjectError(format!("{name}: {doubt}"))),
             None => Ok(subject),
         }
     }
 
-    /// Parses the content of a file, as [`read`](Self::read) does. The caller must look at the
+    /// The leases of a file that was read already. The caller must look at the
     /// [`doubt`](Self::doubt).
     #[doc(hidden)]
-    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, SubjectError> {
-        Self::detect_and_parse(name, bytes)
-            .map_err(|error| SubjectError(format!("{name}: {error}")))
+    pub fn from_file(name: &str, file: LeaseFile) -> Result<Self, SubjectError> {
+        let subject = match file {
+            LeaseFile::Binary(bytes) => Self::from_stored(name, &bytes),
+            LeaseFile::Json(batch) => {
+                let problems = json_lines::warning(&batch).into_iter().collect();
+                Self::checked(name, batch).map(|subject| Self {
+                    problems,
+                    ..subject
+                })
+            }
+            LeaseFile::Listing(listing) => Self::from_listing(name, Arc::new(listing), DEFAULT_AGE),
+        };
+        subject.map_err(|error| SubjectError(format!("{name}: {error}")))
     }
 
-    fn detect_and_parse(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
-        let text = to_utf8(bytes);
-        // A stored batch has a version or a length in its first bytes, and so a control character.
-        // JSON and CSV have none.
-        let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-        if text.iter().take(64).any(is_binary) {
-            let decoded = if record::is_record(bytes) {
-                record::decode_record(bytes)?.decode_lenient()?
-            } else {
-                codec::decode_lenient(None, bytes)?
-            };
-            return Ok(Self {
-                doubt: decoded.doubt,
-                ..Self::checked(name, decoded.batch)?
-            });
-        }
-        let text = strip_bom(&text);
-        if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
-            let batch = json_lines::parse(text)?;
-            return Ok(Self {
-                problem: json_lines::warning(&batch),
-                ..Self::checked(name, batch)?
-            });
-        }
-        Self::from_csv(name, Arc::new(csv_leases::parse(text)?), DEFAULT_AGE)
+    fn from_stored(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
+        let decoded = if record::is_record(bytes) {
+            record::decode_record(bytes)?.decode_lenient()?
+        } else {
+            codec::decode_lenient(None, bytes)
+                .map_err(|error| format!("{error}. {}", LeaseFile::OTHER_FORMS))?
+        };
+        Ok(Self {
+            doubt: decoded.doubt,
+            ..Self::checked(name, decoded.batch)?
+        })
     }
 
-    /// Builds the subject from a parsed CSV. The leases without a start get random ages of up to
-    /// `age`.
-    fn from_csv(name: &str, file: Arc<CsvLeases>, age: Duration) -> Result<Self, Box<dyn Error>> {
-        // A CSV comes from another system, whose numbers often count through the whole cluster.
-        // Their gaps would hide what the formats save.
+    /// The leases without a start get random ages of up to `age`.
+    fn from_listing(name: &str, file: Arc<Listing>, age: Duration) -> Result<Self, Box<dyn Error>> {
+        // The numbers of another system often count through the whole cluster. Their gaps would
+        // hide what the formats save.
         let mut batch = file.to_batch(age)?;
         let gaps = Gaps::remove_from(&mut batch);
         let mut subject = Self::checked(name, batch)?;
         subject.gaps = gaps;
-        if file.lacks_expiration_column {
-            let problem = "no column `expiration`, so all leases expire together";
-            subject.problem = Some(problem.to_owned());
-        }
+        subject.listing = Some(file.summary().clone());
+        subject.problems = file.warnings().to_vec();
         if let leases @ 1.. = file.count_without_start() {
             subject.aged = AgedSizes::of(age, |age| {
                 Some(with_consecutive_partitions(&file.to_batch(age).ok()?))
@@ -267,14 +250,14 @@ impl Subject {
         Ok(subject)
     }
 
-    /// A copy in which the leases without a start in the CSV get random ages of up to `age`. If no
-    /// start is assumed, the copy is unchanged.
+    /// A copy in which the leases without a start in the listing get random ages of up to `age`. If
+    /// no start is assumed, the copy is unchanged.
     #[doc(hidden)]
     pub fn with_age(&self, age: Duration) -> Result<Self, SubjectError> {
         let Some(assumed) = &self.assumed_starts else {
             return Ok(self.clone());
         };
-        Self::from_csv(&self.name, Arc::clone(&assumed.file), age)
+        Self::from_listing(&self.name, Arc::clone(&assumed.file), age)
             .map_err(|error| SubjectError(format!("{}: {error}", self.name)))
     }
 
@@ -296,7 +279,8 @@ impl Subject {
             generated_age: None,
             aged: None,
             assumed_starts: None,
-            problem: None,
+            listing: None,
+            problems: Vec::new(),
             doubt: None,
         })
     }
@@ -339,24 +323,35 @@ impl Subject {
         self.aged
     }
 
-    /// Describes the leases whose starts had to be made up. `None` unless the subject is a CSV that
-    /// lacks some starts.
+    /// Describes the leases whose starts had to be made up. `None` unless the subject is a listing
+    /// that lacks some starts.
     #[doc(hidden)]
     pub fn assumed_starts(&self) -> Option<&AssumedStarts> {
         self.assumed_starts.as_ref()
     }
 
-    /// The paragraph on the assumed starts and their age. It is empty if no start is assumed.
+    /// How the listing was read. `None` unless the subject is one.
     #[doc(hidden)]
-    pub fn assumed_starts_text(&self) -> String {
-        let Some(assumed) = &self.assumed_starts else {
-            return String::new();
-        };
-        let age = short_duration(Duration::from_millis(assumed.max_age_ms));
-        paragraph(&format!(
-            "{} The assumed ages are random, up to {age}.",
-            assumed.note()
-        ))
+    pub fn listing(&self) -> Option<&ListingSummary> {
+        self.listing.as_ref()
+    }
+
+    /// The paragraphs on how a listing was read, and on the starts that are assumed. They are empty
+    /// for other subjects.
+    #[doc(hidden)]
+    pub fn listing_text(&self) -> String {
+        let mut notes = self
+            .listing()
+            .map(ListingSummary::notes)
+            .unwrap_or_default();
+        if let Some(assumed) = &self.assumed_starts {
+            let age = short_duration(Duration::from_millis(assumed.max_age_ms));
+            notes.push(format!(
+                "{} The assumed ages are random, up to {age}.",
+                assumed.note()
+            ));
+        }
+        notes.iter().map(|note| paragraph(note)).collect()
     }
 
     /// The gaps between the partitions of the given batch, if it has any.
@@ -377,11 +372,12 @@ impl Subject {
         self.doubt.as_ref()
     }
 
-    /// A warning if the leases may not be those that were written to the file.
+    /// Warnings if the leases may not be those that were written to the file.
     #[doc(hidden)]
-    pub fn warning(&self) -> Option<String> {
-        let problem = self.problem.as_ref()?;
-        Some(format!("{}: {problem}", self.name))
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.problems
+            .iter()
+            .map(|problem| format!("{}: {problem}", self.name))
     }
 
     /// The lines with which a report begins: the name, the size of the cluster, and what is
@@ -415,20 +411,7 @@ impl Subject {
             "{}:\n{}\n{}",
             self.description,
             wrapped_text(&parts.join(", ")),
-            self.assumed_starts_text()
+            self.listing_text()
         )
     }
-}
-
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(MAX_FILE_BYTES + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other(
-            "the file is larger than 1 GiB, the limit of a comparison",
-        ));
-    }
-    Ok(bytes)
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use leasehold_exchange::message::{NAME_RULES, is_name};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tracing::warn;
@@ -120,6 +121,9 @@ fn parse_line(line: &str, number: usize) -> Result<BearerToken, String> {
              punctuation characters without spaces"
         ));
     }
+    if !name.as_deref().is_none_or(is_name) {
+        return Err(format!("line {number}, after the token: {NAME_RULES}"));
+    }
     Ok(BearerToken {
         secret: secret.to_owned(),
         name,
@@ -149,5 +153,7 @@ mod tests {
         let error = parse("aaaaaaaaaaaaaaaa\nxyzzy").unwrap_err();
         assert!(error.starts_with("line 2") && !error.contains("xyzzy"));
         assert!(parse("\n").is_err());
+        let error = parse("aaaaaaaaaaaaaaaa a\u{202e}b").unwrap_err();
+        assert!(error.ends_with(NAME_RULES), "{error}");
     }
 }

@@ -19,6 +19,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use leasehold_format::quoting::limit_to_one_entry;
 use serde::Deserialize;
 use thiserror::Error;
 use tokio::runtime::Runtime;
@@ -43,7 +44,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(40);
 /// Maximum number of bytes that are read of an error response.
 const MAX_ERROR_BODY: usize = 64 * 1024;
 
-/// The URL of a server: `http://HOST:PORT` or `https://HOST:PORT`, without a path.
+/// The URL of a server: `http://HOST:PORT` or `https://HOST:PORT`. A path may follow, under which a
+/// proxy shows the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerUrl(String);
 
@@ -76,16 +78,17 @@ pub fn literal_address(host: &str) -> Option<IpAddr> {
 impl FromStr for ServerUrl {
     type Err = ServerUrlError;
 
-    fn from_str(url: &str) -> Result<Self, ServerUrlError> {
+    fn from_str(text: &str) -> Result<Self, ServerUrlError> {
+        // An address that is copied from the dashboard can have a fragment.
+        let url = text.split_once('#').map_or(text, |(url, _)| url);
         let is_server = |uri: &Uri| {
             let has_valid_port = || {
                 let authority = uri.authority().map(|authority| authority.as_str());
                 authority == uri.host() || uri.port_u16().is_some()
             };
             (url.starts_with("http://") || url.starts_with("https://"))
-                && matches!(uri.path(), "" | "/")
                 && uri.query().is_none()
-                && !url.contains('@')
+                && !text.contains('@')
                 && uri.host().is_some_and(|host| !host.is_empty())
                 && has_valid_port()
         };
@@ -106,6 +109,11 @@ impl ServerUrl {
     /// Whether connections use TLS.
     pub fn is_https(&self) -> bool {
         self.0.starts_with("https://")
+    }
+
+    /// Whether the URL has a path, and so leads to a proxy.
+    pub fn has_path(&self) -> bool {
+        self.0.parse().is_ok_and(|uri: Uri| uri.path() != "/")
     }
 
     /// The IP address and the port, if the host is a [literal address](literal_address).
@@ -160,7 +168,7 @@ pub enum HttpError {
     Refused(StatusCode, String),
     /// The response has this error status, but its body is not the JSON with which a leasehold
     /// server explains an error.
-    #[error("it answers {0}, and is not a leasehold server")]
+    #[error("it answers {0}, so it is not a leasehold server, or a proxy can't reach that server")]
     Status(StatusCode),
 }
 
@@ -432,7 +440,7 @@ async fn refusal(response: Response<Incoming>) -> HttpError {
     let status = response.status();
     let body = read_body(response, MAX_ERROR_BODY).await;
     match serde_json::from_slice(&body.unwrap_or_default()) {
-        Ok(Problem { detail }) => HttpError::Refused(status, detail),
+        Ok(Problem { detail }) => HttpError::Refused(status, limit_to_one_entry(&detail)),
         Err(_) => HttpError::Status(status),
     }
 }
@@ -601,8 +609,13 @@ mod tests {
             "http://[::1]:7117",
             "http://driver",
             "https://driver:7117",
+            "https://proxy/leases/first",
         ] {
-            for written in [url.to_owned(), format!("{url}/")] {
+            for written in [
+                url.to_owned(),
+                format!("{url}/"),
+                format!("{url}/#range=1d"),
+            ] {
                 assert_eq!(written.parse(), Ok(ServerUrl(url.to_owned())));
             }
         }
@@ -611,7 +624,7 @@ mod tests {
             "driver:7117",
             "ftp://driver:7117",
             "http://",
-            "http://driver:7117/v1",
+            "http://driver:7117/a b",
             "http://driver:7117?x",
             "http://me@driver:7117",
             "http://driver:99999",

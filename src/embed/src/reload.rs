@@ -4,13 +4,12 @@
 //! invalid.
 
 use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use leasehold_format::bom::strip_bom;
+use leasehold_format::encoding::read_text;
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -122,17 +121,9 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
 
 fn read(paths: &[PathBuf]) -> Contents {
     let read = |path: &PathBuf| {
-        let mut bytes = Vec::new();
-        let result =
-            File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
-        match result {
-            Ok(length) if length as u64 <= MAX_FILE_BYTES => Ok(strip_bom(&bytes).to_vec()),
-            Ok(_) => Err(CredentialsError::new(
-                path,
-                format!("more than {MAX_FILE_BYTES} bytes, the limit of this command"),
-            )),
-            Err(error) => Err(CredentialsError::new(path, error)),
-        }
+        let text = File::open(path).and_then(|file| read_text(file, MAX_FILE_BYTES));
+        text.map(String::into_bytes)
+            .map_err(|error| CredentialsError::new(path, error))
     };
     paths.iter().map(read).collect()
 }

@@ -9,10 +9,10 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::bits::{BitReader, BitWriter};
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, integers};
+use leasehold_format::encoding::decode_text;
 use leasehold_format::model::ids::{GroupId, GroupKind, IdError};
 use leasehold_format::model::lease::Request;
 use serde::{Deserialize, Serialize};
@@ -278,8 +278,9 @@ impl Chunk {
     /// If the bytes are not exactly one valid chunk.
     pub fn decode(bytes: &[u8], versions: VersionRange) -> Result<(Self, PacketStats), ChunkError> {
         if !bytes.starts_with(&MAGIC) {
+            let text = decode_text(bytes).map_err(serde_json::Error::io)?;
             return Ok((
-                Self::from_json(strip_bom(bytes))?,
+                Self::from_json(text.as_bytes())?,
                 PacketStats::one(bytes.len(), bytes.len()),
             ));
         }

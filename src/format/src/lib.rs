@@ -4,11 +4,15 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-#[doc(hidden)]
-pub mod bom;
 pub mod codec;
+#[doc(hidden)]
+pub mod duration;
+#[doc(hidden)]
+pub mod encoding;
 mod injected;
 pub mod model;
+#[doc(hidden)]
+pub mod quoting;
 
 pub use crate::codec::{
     DecodeError, Decoded, DeltaLog, EncodeError, Format, decode, decode_lenient, encode,

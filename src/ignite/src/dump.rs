@@ -2,14 +2,16 @@
 //! metastorage of Apache Ignite 3. Most lines are one version of one key. The importer calls this
 //! module for each line, and docs/STORE.md describes the keys and values.
 
-use leasehold_format::bom::strip_bom;
+use std::io::Read;
+
+use hex::FromHexError;
 use leasehold_format::codec::reader::{Reader, invalid};
 use leasehold_format::codec::{DecodeError, mutf8};
+use leasehold_format::encoding::{self, to_utf8};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::topology::AssignedReplica;
 use leasehold_metastorage::store::Revision;
-use leasehold_text::hexadecimal::decode_hex;
 
 /// Ignite's key of the lease batch.
 pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
@@ -21,14 +23,16 @@ pub(crate) const CLUSTER_ID_KEY: &[u8] = b"distributionZones.logicalTopology.clu
 /// its condition fails.
 pub(crate) const INVOKE_PREFIX: &[u8] = b"icp.";
 
-/// Number of bytes that [`is_dump`] needs: a byte order mark, `0x` and two digits.
-pub const DETECTION_BYTES: u64 = 7;
+/// Number of bytes that [`is_dump`] needs: a byte order mark, `0x` and two digits, in UTF-16.
+pub const DETECTION_BYTES: u64 = 10;
 
 /// Whether an input with these first bytes is a dump. A naive batch can start with `0x` too, but
 /// not with digits after it.
 pub fn is_dump(start: &[u8]) -> bool {
-    let digits = strip_bom(start).strip_prefix(b"0x");
-    digits.is_some_and(|digits| digits.iter().take(2).all(u8::is_ascii_hexdigit))
+    let mut text = Vec::new();
+    let is_read = to_utf8(start).take(4).read_to_end(&mut text).is_ok();
+    let digits = text.strip_prefix(b"0x");
+    is_read && digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
 }
 
 /// The content of a line.
@@ -50,6 +54,21 @@ pub(crate) struct DumpEntry {
     pub value: Option<Vec<u8>>,
 }
 
+/// Decodes pairs of digits. The error continues a sentence about them, such as "the key …".
+fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
+    const INVALID_DIGIT: &str = "has a character that is not a hexadecimal digit";
+    // The library would skip this prefix, but the line has had it already.
+    if matches!(digits, [b'0', b'x' | b'X', ..]) {
+        return Err(INVALID_DIGIT);
+    }
+    hex::decode(digits).map_err(|error| match error {
+        FromHexError::OddLength if digits.iter().all(u8::is_ascii_hexdigit) => {
+            "has an odd number of digits"
+        }
+        _ => INVALID_DIGIT,
+    })
+}
+
 /// Parses a line, including its line break.
 pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
     // The dump may be cut off. The first part of a batch can still be a valid batch, so only the
@@ -66,6 +85,7 @@ pub(crate) fn parse_line(line: &[u8]) -> Result<Line, String> {
     let (Some([b'0', b'x', key @ ..]), Some(b"==>" | b":"), Some([b'0', b'x', value @ ..])) =
         (words.next(), words.next(), words.next())
     else {
+        encoding::validate(line).map_err(|cause| cause.to_string())?;
         // The error does not show the line, because it can contain a password.
         return Err("expected `0xKEY ==> 0xVALUE`".to_owned());
     };
@@ -144,6 +164,13 @@ mod tests {
     fn naive_batch_is_no_dump() {
         assert!(is_dump(b"0x00"));
         assert!(!is_dump(&30_768_u32.to_le_bytes()));
+    }
+
+    #[test]
+    fn hexadecimal_has_both_cases_and_no_second_prefix() {
+        assert_eq!(decode_hex(b"00aF"), Ok(vec![0, 0xaf]));
+        assert_eq!(decode_hex(b"0aF"), Err("has an odd number of digits"));
+        assert!(decode_hex(b"0x00").is_err());
     }
 
     #[test]

@@ -3,24 +3,28 @@
 //!
 //! It has three kinds of input: a *dump* of Ignite's metastorage, which has a line for each version
 //! of each key; files with a single batch each; and the REST API of a running cluster, which shows
-//! nodes and replicas but no leases. The importer passes the batches to `history.rs` and
-//! `outages.rs`, and finally stores the cluster record that `record.rs` derives.
+//! nodes and replicas but no leases. It also takes a list of the leases of any other system. The
+//! importer passes the batches to `history.rs` and `outages.rs`, and finally stores the cluster
+//! record that `record.rs` derives.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::sync::Arc;
 
 use leasehold_embed::clock::wall_clock;
-use leasehold_format::bom::strip_bom;
+use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::codec::{self, Decoded, Format};
+use leasehold_format::encoding::to_utf8;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::shorten;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MAX_NODES;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::percentile::percentile;
@@ -48,6 +52,19 @@ pub const MAX_BATCH_BYTES: u64 = 60 << 20;
 /// The longest line of a dump. It must hold the largest batch, with two hexadecimal digits for each
 /// byte.
 const MAX_LINE_BYTES: u64 = 2 * MAX_BATCH_BYTES;
+
+/// Bytes of a dump that are read at once.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// How many partitions a dump may assign or drop. The largest batch has about as many leases.
+const MAX_PARTITIONS: usize = 8_000_000;
+
+/// The most leases of an imported list. No forecast can have more, and the cluster record of three
+/// million would not fit into the store.
+const MAX_LIST_LEASES: usize = 2_000_000;
+
+/// How many distinct lists of replicas are kept for sharing. A long history can have any number.
+const MAX_SHARED_REPLICA_SETS: usize = 100_000;
 
 /// How many revisions a dump may skip after its first batch. We store a heartbeat for each skipped
 /// revision, so without this limit one damaged revision number could fill the disk.
@@ -105,13 +122,15 @@ pub struct Importer<'a> {
     batch_revision: Revision,
     missing_revisions: u64,
     assignments: Assignments,
-    /// Each distinct list of replicas, so that partitions with equal lists share one allocation.
+    /// Distinct lists of replicas, so that partitions with equal lists share one allocation.
     replica_sets: BTreeSet<Arc<[AssignedReplica]>>,
     /// The settings in the dump so far, or else those of the running cluster.
     settings: LeaseSettings,
     /// The id of the Ignite cluster, if the dump contains it.
     cluster_id: Option<Uuid>,
     running: Option<RunningCluster>,
+    /// Whether the leases come from a list, which says nothing about the driver that gave them.
+    is_list: bool,
     /// Whether a batch of the dump is imported even if its bytes leave a doubt.
     is_lenient: bool,
     /// Number of batches of the dump that were imported despite a doubt.
@@ -142,6 +161,7 @@ impl<'a> Importer<'a> {
             settings: LeaseSettings::default(),
             cluster_id: None,
             running: None,
+            is_list: false,
             is_lenient: false,
             doubtful_batches: 0,
             warnings: 0,
@@ -225,6 +245,44 @@ impl<'a> Importer<'a> {
         Ok(self.add_batch(time, payload, decoded)?)
     }
 
+    /// Imports the leases of any system, as a simulated cluster with leasehold's own driver and
+    /// default settings. They must be the only input. `name` is used in messages.
+    ///
+    /// # Errors
+    /// If the store can't be written, or there are too many leases or holders.
+    #[doc(hidden)]
+    pub fn add_list(&mut self, name: String, leases: &LeaseBatch) -> Result<(), ImportError> {
+        let failed = |why: &dyn Display| input_error(name.clone(), why);
+        if leases.len() > MAX_LIST_LEASES {
+            return Err(failed(&format_args!(
+                "more than {} leases, the limit of an import: import fewer tables. `leasehold \
+                 compare` measures the whole file",
+                count(MAX_LIST_LEASES as u64)
+            )));
+        }
+        let nodes: BTreeSet<_> = leases.leases().map(|lease| lease.holder_name).collect();
+        if nodes.len() > MAX_NODES {
+            return Err(failed(&format_args!(
+                "the leases have {} holders, but a cluster can have at most {} nodes: import fewer \
+                 of them. `leasehold compare` measures the whole file",
+                count(nodes.len() as u64),
+                count(MAX_NODES as u64)
+            )));
+        }
+        let format = Format::Compact.variant_for(leases);
+        let payload = codec::encode(format, leases).map_err(|error| failed(&error))?;
+        if payload.len() as u64 > MAX_BATCH_BYTES {
+            let limit = MAX_BATCH_BYTES >> 20;
+            return Err(failed(&format_args!(
+                "the batch would have more than {limit} MiB: import fewer tables"
+            )));
+        }
+        let decoded =
+            codec::decode_lenient(Some(format), &payload).map_err(|error| failed(&error))?;
+        self.is_list = true;
+        self.add_single_batch(name, &payload, decoded)
+    }
+
     /// Imports a whole dump, as `ldb --hex scan` prints it. It must be the only input.
     ///
     /// # Errors
@@ -233,10 +291,11 @@ impl<'a> Importer<'a> {
     pub fn read_dump(
         &mut self,
         name: String,
-        mut input: impl BufRead,
+        input: impl Read,
         skip_damaged: bool,
     ) -> Result<(), ImportError> {
         self.name = name;
+        let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, to_utf8(input));
         let mut line = Vec::new();
         loop {
             line.clear();
@@ -253,7 +312,7 @@ impl<'a> Importer<'a> {
                 let why = format!("the line is longer than {limit} MiB: remove it from the dump");
                 return Err(input_error(self.place(), why));
             }
-            match self.add_line(strip_bom(&line)) {
+            match self.add_line(&line) {
                 Ok(()) => {}
                 Err(LineError::Store(error)) => return Err(error.into()),
                 Err(LineError::Damaged(why)) if skip_damaged => {
@@ -265,6 +324,12 @@ impl<'a> Importer<'a> {
                     let place = self.place();
                     return Err(ImportError::DamagedLine { place, reason });
                 }
+            }
+            if self.assignments.len() + self.outages.dropped.len() > MAX_PARTITIONS {
+                let limit = count(MAX_PARTITIONS as u64);
+                let why =
+                    format!("the dump has more than {limit} partitions, the limit of an import");
+                return Err(input_error(self.place(), why));
             }
         }
         let last = self.revision;
@@ -426,6 +491,9 @@ impl<'a> Importer<'a> {
             Some(Ok(replicas)) if replicas.iter().any(|replica| replica.is_voter) => {
                 let known = self.replica_sets.get(&*replicas).cloned();
                 let stable = known.unwrap_or_else(|| replicas.into());
+                if self.replica_sets.len() == MAX_SHARED_REPLICA_SETS {
+                    self.replica_sets.clear();
+                }
                 self.replica_sets.insert(stable.clone());
                 let pending = Arc::default();
                 self.assignments
@@ -490,16 +558,21 @@ impl<'a> Importer<'a> {
         // default lease interval, so an estimate would just return that default.
         let estimate = batches.lease_interval().filter(|_| dump.is_some());
         let lease_interval = configured.lease_interval.or(estimate);
-        let record = record::derive(
-            &batches.leases,
-            &self.assignments,
-            &batches.last.format,
-            LeaseSettings {
+        let record = if self.is_list {
+            record::derive_from_list(&batches.leases)
+        } else {
+            let timings = LeaseSettings {
                 lease_interval,
                 ..configured
-            },
-            running.as_ref(),
-        );
+            };
+            record::derive(
+                &batches.leases,
+                &self.assignments,
+                &batches.last.format,
+                timings,
+                running.as_ref(),
+            )
+        };
         let catalog = Catalog::new(record.map_err(|error| input_error(self.name, error))?);
         swap_record(self.store, None, &catalog)?;
         let partitions = catalog.tables().group_count();
@@ -517,7 +590,12 @@ impl<'a> Importer<'a> {
             let batches = counted(self.doubtful_batches, "batch");
             format!("the leases of {batches} may differ from those that Ignite has written")
         });
-        for warning in [doubts, stale, gaps, unusable, unknown]
+        let nodes = catalog.record().members.names();
+        let misnamed = nodes.iter().find(|name| !is_name(name)).map(|name| {
+            let name = shorten(name);
+            format!("the node `{name}` can't connect in a simulation: {NAME_RULES}")
+        });
+        for warning in [doubts, stale, gaps, misnamed, unusable, unknown]
             .into_iter()
             .flatten()
         {

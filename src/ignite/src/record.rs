@@ -20,7 +20,7 @@ use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_metadata::catalog::rules::Model;
 use leasehold_metadata::catalog::tables::Objects;
 use leasehold_metadata::config::stored::{to_layer, to_stored};
-use leasehold_metadata::config::{ClusterConfig, Origin};
+use leasehold_metadata::config::{ClusterConfig, Origin, Settings};
 use serde_json::Value;
 
 use crate::configuration::LeaseSettings;
@@ -30,8 +30,8 @@ use crate::summary::ObjectSummary;
 /// Replicas per partition if no assignment is known.
 const DEFAULT_REPLICAS: usize = 3;
 
-/// Builds the cluster record for an import. `batch` is the last imported batch, and `format` is the
-/// name of its format. `running` is `None` if the REST API was not read.
+/// Builds the cluster record for an import from Ignite. `batch` is the last imported batch, and
+/// `format` is the name of its format. `running` is `None` if the REST API was not read.
 pub(crate) fn derive(
     batch: &LeaseBatch,
     assignments: &Assignments,
@@ -39,56 +39,9 @@ pub(crate) fn derive(
     timings: LeaseSettings,
     running: Option<&RunningCluster>,
 ) -> Result<ClusterRecord, SettingError> {
-    let dictionary = batch.dictionary();
-    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|cluster| cluster.nodes.keys()));
-    nodes.extend(
-        assignments
-            .values()
-            .flat_map(|assignment| assignment.stable.iter())
-            .map(|replica| &replica.name),
-    );
-    for row in batch.rows() {
-        nodes.insert(dictionary.node(row.holder()).1);
-        nodes.extend(row.candidate().map(|candidate| dictionary.name(candidate)));
-    }
-    let nodes: Vec<_> = nodes.into_iter().cloned().collect();
-    let mut record = ClusterRecord {
-        identity: ClusterIdentity {
-            id: ClusterId::from_halves(random_seed(), random_seed()),
-            generation: 0,
-        },
-        kind: ClusterKind::Imported,
-        seed: ClusterConfig::default().seed,
-        replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
-            as u32,
-        has_assumed_replicas: assignments.is_empty(),
-        ignite: running
-            .map(|cluster| cluster.ignite.clone())
-            .unwrap_or_default(),
-        members: MemberStates::new(&nodes),
-        pinned: Arc::new(assignments.clone()),
-        ..ClusterRecord::default()
-    };
-    record.tables.set(&leased_objects(batch));
-    record.pin_holders(batch);
-    record.exclude_lossy_releases();
-
-    let mut settings = to_layer(&record);
+    let (mut record, mut settings) = derive_shape(batch, assignments, running);
+    record.kind = ClusterKind::Imported;
     settings.set("model", Model::Ignite3.name(), Origin::Stored);
-    for (kind, name, size) in [
-        (GroupKind::Table, "tables", "partitions"),
-        (GroupKind::Zone, "zones", "zone-partitions"),
-    ] {
-        let count = record.tables.count(kind);
-        let partitions = record
-            .tables
-            .of_kind(kind)
-            .map(|(_, partitions)| u64::from(partitions));
-        settings.set(name, count, Origin::Stored);
-        if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
-            settings.set(size, mean, Origin::Stored);
-        }
-    }
     let defaults = settings.to_config()?;
     let interval = timings
         .lease_interval
@@ -117,6 +70,72 @@ pub(crate) fn derive(
     record.settings = to_stored(&settings.to_config()?, &settings, |_| true);
     record.add_version(0, &[]);
     Ok(record)
+}
+
+/// Builds the record of a simulated cluster that starts with the leases of `batch`.
+pub(crate) fn derive_from_list(batch: &LeaseBatch) -> Result<ClusterRecord, SettingError> {
+    let (mut record, settings) = derive_shape(batch, &Assignments::new(), None);
+    // An unknown retention would keep all history, but a list has none that is worth it.
+    record.settings = to_stored(&settings.to_config()?, &settings, |name| name != "retain");
+    record.add_version(0, &[]);
+    Ok(record)
+}
+
+/// A record with the nodes, tables and replicas of a cluster, and the settings that describe them.
+fn derive_shape(
+    batch: &LeaseBatch,
+    assignments: &Assignments,
+    running: Option<&RunningCluster>,
+) -> (ClusterRecord, Settings) {
+    let dictionary = batch.dictionary();
+    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|cluster| cluster.nodes.keys()));
+    nodes.extend(
+        assignments
+            .values()
+            .flat_map(|assignment| assignment.stable.iter())
+            .map(|replica| &replica.name),
+    );
+    for row in batch.rows() {
+        nodes.insert(dictionary.node(row.holder()).1);
+        nodes.extend(row.candidate().map(|candidate| dictionary.name(candidate)));
+    }
+    let nodes: Vec<_> = nodes.into_iter().cloned().collect();
+    let mut record = ClusterRecord {
+        identity: ClusterIdentity {
+            id: ClusterId::from_halves(random_seed(), random_seed()),
+            generation: 0,
+        },
+        seed: ClusterConfig::default().seed,
+        replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
+            as u32,
+        has_assumed_replicas: assignments.is_empty(),
+        ignite: running
+            .map(|cluster| cluster.ignite.clone())
+            .unwrap_or_default(),
+        members: MemberStates::new(&nodes),
+        pinned: Arc::new(assignments.clone()),
+        ..ClusterRecord::default()
+    };
+    record.tables.set(&leased_objects(batch));
+    record.pin_holders(batch);
+    record.exclude_lossy_releases();
+
+    let mut settings = to_layer(&record);
+    for (kind, name, size) in [
+        (GroupKind::Table, "tables", "partitions"),
+        (GroupKind::Zone, "zones", "zone-partitions"),
+    ] {
+        let count = record.tables.count(kind);
+        let partitions = record
+            .tables
+            .of_kind(kind)
+            .map(|(_, partitions)| u64::from(partitions));
+        settings.set(name, count, Origin::Stored);
+        if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
+            settings.set(size, mean, Origin::Stored);
+        }
+    }
+    (record, settings)
 }
 
 /// Lists the tables and zones of a cluster record, for the summary of the import.

@@ -14,6 +14,7 @@
 mod destination;
 mod error;
 mod parser;
+mod records;
 mod routes;
 mod transfer;
 

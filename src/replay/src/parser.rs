@@ -1,144 +1,258 @@
 //! Parses the input of `leasehold replay`: a CSV in which each row is one client request, with the
-//! columns `table,key,cost`. The input arrives in pieces that can end anywhere, so [`RowParser`]
-//! keeps an unfinished row until the next piece.
+//! columns `table,key,cost`. A header can give them another order, and add further columns.
 
-use csv_core::ReadRecordResult;
-use leasehold_exchange::partition_writer::{MAX_KEY_BYTES, RowError};
-use leasehold_format::model::ids::ObjectId;
+use leasehold_exchange::partition_writer::RowError;
+use leasehold_format::model::ids::{ObjectId, shorten};
+use leasehold_text::whole_number;
 
 use crate::error::InputError;
+use crate::records::{MAX_ROW_BYTES, Record, RecordReader};
 
 const HEADER: [&str; 3] = ["table", "key", "cost"];
 
-/// Bounds the memory for a file without line breaks, or with a quote that is not closed.
-const MAX_ROW_BYTES: usize = 2 * MAX_KEY_BYTES;
+/// The first of these bytes below any title separates the fields. No table id or column name has
+/// one.
+const DELIMITERS: &[u8] = b",;\t|";
 
-/// An error shows at most this many characters of an invalid field.
-const MAX_SHOWN_CHARS: usize = 40;
+/// A header is searched in this many lines at the start of a file.
+const MAX_START_LINES: usize = 100;
 
+/// Parses a file that arrives in pieces, which can end anywhere.
 pub(crate) struct RowParser {
-    csv: csv_core::Reader,
-    /// The fields of the current row, without quotes and separators.
-    text: Vec<u8>,
-    text_len: usize,
-    /// Where each field ends in `text`.
-    ends: [usize; HEADER.len() + 1],
-    fields: usize,
-    /// The line on which the current row begins. `None` between rows.
-    line: Option<u64>,
-    is_first_row: bool,
+    /// The start of the file, until it shows where the table begins.
+    start: Vec<u8>,
+    /// The reader and its delimiter. `None` until that is known.
+    records: Option<(RecordReader, u8)>,
+    /// `None` before the header or the first request.
+    columns: Option<Columns>,
+}
+
+/// The indexes of the fields of a request.
+#[derive(Clone, Copy)]
+struct Columns {
+    table: usize,
+    key: usize,
+    cost: usize,
+    /// The number of all columns. Further fields of a row must be empty.
+    count: usize,
 }
 
 impl RowParser {
     pub(crate) fn new() -> Self {
         Self {
-            csv: csv_core::Reader::new(),
-            text: vec![0; MAX_ROW_BYTES],
-            text_len: 0,
-            ends: Default::default(),
-            fields: 0,
-            line: None,
-            is_first_row: true,
+            start: Vec::new(),
+            records: None,
+            columns: None,
         }
     }
 
     /// Calls `push` for each row that ends in `input`. An empty input is the end of the file.
     pub(crate) fn parse(
         &mut self,
-        mut input: &[u8],
+        input: &[u8],
         mut push: impl FnMut(ObjectId, &str, u64) -> Result<(), RowError>,
     ) -> Result<(), InputError> {
-        let is_end = input.is_empty();
-        loop {
-            // The CSV reader would skip empty lines too, but then an error could not name the line
-            // on which its row really begins.
-            while let (None, [byte @ (b'\n' | b'\r'), rest @ ..]) = (self.line, input) {
-                self.csv
-                    .set_line(self.csv.line() + u64::from(*byte == b'\n'));
-                input = rest;
+        if self.records.is_some() {
+            return self.parse_records(input, &mut push);
+        }
+        self.start.extend_from_slice(input);
+        let title_len = match title_len(&self.start) {
+            Some(length) => length,
+            None if input.is_empty() || self.start.len() > MAX_ROW_BYTES => 0,
+            None => return Ok(()),
+        };
+        let mut start = std::mem::take(&mut self.start);
+        // Blank out the title, so that its lines are still counted.
+        for byte in start.iter_mut().take(title_len) {
+            if !is_line_break(byte) {
+                *byte = b' ';
             }
-            if input.is_empty() && !is_end {
+        }
+        let delimiter = start.iter().find(|byte| DELIMITERS.contains(byte));
+        let delimiter = delimiter.copied().unwrap_or(b',');
+        self.records = Some((RecordReader::new(delimiter), delimiter));
+        self.parse_records(&start, &mut push)?;
+        if input.is_empty() {
+            self.parse_records(input, &mut push)?;
+        }
+        Ok(())
+    }
+
+    fn parse_records(
+        &mut self,
+        input: &[u8],
+        push: &mut impl FnMut(ObjectId, &str, u64) -> Result<(), RowError>,
+    ) -> Result<(), InputError> {
+        let Some((records, delimiter)) = &mut self.records else {
+            return Ok(());
+        };
+        records.read(input, |record| {
+            let columns = self.columns.unwrap_or(Columns::WITHOUT_HEADER);
+            let reason = match columns.parse(record, *delimiter) {
+                Ok((table, key, cost)) => {
+                    self.columns = Some(columns);
+                    return push(table, key, cost).map_err(|error| error.to_string());
+                }
+                Err(reason) => reason,
+            };
+            // A header is accepted on any line, because several files may have been joined.
+            if let Some(columns) = Columns::of_header(record)? {
+                self.columns = Some(columns);
                 return Ok(());
             }
-            let line = *self.line.get_or_insert(self.csv.line());
-            let text = &mut self.text[self.text_len..];
-            let ends = &mut self.ends[self.fields..];
-            let (result, read, written, fields) = self.csv.read_record(input, text, ends);
-            input = &input[read..];
-            self.text_len += written;
-            self.fields += fields;
-            let result = match result {
-                ReadRecordResult::InputEmpty | ReadRecordResult::End => return Ok(()),
-                ReadRecordResult::Record | ReadRecordResult::OutputEndsFull => {
-                    self.finish_row(&mut push)
-                }
-                ReadRecordResult::OutputFull => Err(format!(
-                    "the row has more than {MAX_ROW_BYTES} bytes: is a closing quote missing?"
+            let is_blank = record.fields().all(|field| field.trim_ascii().is_empty());
+            match self.columns {
+                _ if is_blank => Ok(()),
+                // A file that is copied from Markdown has code fences.
+                _ if record.len() == 1 && record.field(0).starts_with("```") => Ok(()),
+                Some(_) => Err(reason),
+                // This line tells Excel the delimiter.
+                None if record.field(0) == "sep=" => Ok(()),
+                None if parse_table(record.field(0)).is_some() => Err(reason),
+                None => Err(format!(
+                    "{reason}. The file must begin with a request, or have a header with the \
+                     columns table, key and cost"
                 )),
-            };
-            result.map_err(|reason| InputError::InvalidRow { line, reason })?;
-            self.text_len = 0;
-            self.fields = 0;
-            self.line = None;
-            self.is_first_row = false;
+            }
+        })
+    }
+}
+
+/// The number of bytes above the header, or 0 if there is no header before the first request.
+/// `None` if the start of the file is too short to tell.
+fn title_len(start: &[u8]) -> Option<usize> {
+    let mut length = 0;
+    for (line, number) in start.split_inclusive(is_line_break).zip(1..) {
+        if !line.last().is_some_and(is_line_break) {
+            break;
+        }
+        let line_text = String::from_utf8_lossy(line);
+        let fields: Vec<_> = line_text
+            .split(|c| u8::try_from(c).is_ok_and(|byte| DELIMITERS.contains(&byte)))
+            .map(|field| field.trim().trim_matches('"'))
+            .collect();
+        let has_column = |name: &&str| fields.iter().any(|field| field.eq_ignore_ascii_case(name));
+        if HEADER.iter().all(has_column) {
+            return Some(length);
+        }
+        let is_request = matches!(fields[..], [table, _, ..] if parse_table(table).is_some());
+        if is_request || number == MAX_START_LINES {
+            return Some(0);
+        }
+        length += line.len();
+    }
+    None
+}
+
+const fn is_line_break(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+impl Columns {
+    const WITHOUT_HEADER: Self = Self {
+        table: 0,
+        key: 1,
+        cost: 2,
+        count: HEADER.len(),
+    };
+
+    /// The columns that a header names. `None` if the record is not a header.
+    fn of_header(record: &Record<'_>) -> Result<Option<Self>, String> {
+        let indexes_of = |name: &str| -> Vec<usize> {
+            let is_named = |index: &usize| record.field(*index).trim().eq_ignore_ascii_case(name);
+            (0..record.len()).filter(is_named).collect()
+        };
+        match HEADER.map(indexes_of).each_ref().map(Vec::as_slice) {
+            [&[table], &[key], &[cost]] => Ok(Some(Self {
+                table,
+                key,
+                cost,
+                count: (0..record.len())
+                    .rfind(|index| !record.field(*index).is_empty())
+                    .map_or(0, |last| last + 1),
+            })),
+            [[_, ..], [_, ..], [_, ..]] => {
+                Err("the header has table, key or cost twice: rename one column".to_owned())
+            }
+            _ => Ok(None),
         }
     }
 
     #[inline]
-    fn finish_row(
-        &self,
-        push: impl FnOnce(ObjectId, &str, u64) -> Result<(), RowError>,
-    ) -> Result<(), String> {
-        let [table_end, key_end, end] = self.ends[..self.fields] else {
-            let found = match self.fields {
-                fields @ ..3 => format!("{fields}: is a comma or a closing quote missing?"),
-                _ => "more: put a key with commas in double quotes".to_owned(),
-            };
-            return Err(format!(
-                "expected the 3 fields table,key,cost, found {found}"
-            ));
-        };
-        let split = || {
-            let (rest, cost) = str::from_utf8(&self.text[..end])
-                .ok()?
-                .split_at_checked(key_end)?;
-            let (table, key) = rest.split_at_checked(table_end)?;
-            Some([table.trim_ascii(), key, cost.trim_ascii()])
-        };
-        let fields @ [table, key, cost] =
-            split().ok_or("the row is not UTF-8: write binary keys in hexadecimal")?;
-        if self.is_first_row && fields.map(|field| field.trim().to_lowercase()) == HEADER {
-            return Ok(());
+    fn parse<'a>(
+        self,
+        record: &Record<'a>,
+        delimiter: u8,
+    ) -> Result<(ObjectId, &'a str, u64), String> {
+        if record.len() != self.count {
+            self.check_field_count(record)?;
         }
-        if spans_rows(key) {
+        let key = record.field(self.key);
+        if self.spans_rows(key, delimiter) {
             return Err("the key contains further rows: is a closing quote missing?".to_owned());
         }
+        let table = record.field(self.table).trim_ascii();
         let table = parse_table(table).ok_or_else(|| {
+            if table.starts_with('\u{feff}') {
+                return "a byte order mark within the file: remove it".to_owned();
+            }
+            let table = shorten(table);
+            format!("table `{table}`: expected an id such as 7, table/7 or zone/1")
+        })?;
+        let cost = record.field(self.cost).trim_ascii();
+        let cost = whole_number::parse(cost).ok_or_else(|| {
+            let cost = shorten(cost);
+            format!("cost `{cost}`: expected a whole number from 0 to 2^64 - 1, without separators")
+        })?;
+        Ok((table, key, cost))
+    }
+
+    fn check_field_count(self, record: &Record<'_>) -> Result<(), String> {
+        let found = if record.len() < self.count {
             format!(
-                "table `{table:.MAX_SHOWN_CHARS$}`: expected an id such as 7, table/7 or zone/1"
+                "{}: is a separator or a closing quote missing?",
+                record.len()
             )
-        })?;
-        let cost = cost.parse().map_err(|_| {
-            format!("cost `{cost:.MAX_SHOWN_CHARS$}`: expected a whole number from 0 to 2^64 - 1")
-        })?;
-        push(table, key, cost).map_err(|error| error.to_string())
+        } else if record.fields().skip(self.count).all(str::is_empty) {
+            return Ok(());
+        } else {
+            "more: put a key with a separator in double quotes".to_owned()
+        };
+        let names = if self.count == HEADER.len() {
+            "table,key,cost"
+        } else {
+            "of the header"
+        };
+        Err(format!(
+            "expected the {} fields {names}, found {found}",
+            self.count
+        ))
+    }
+
+    /// Whether a key contains a line that looks like another row of the CSV. That happens if two
+    /// stray quotes enclose several rows, which would then be lost silently.
+    fn spans_rows(self, key: &str, delimiter: u8) -> bool {
+        let delimiter = char::from(delimiter);
+        let mut lines = key.split(['\n', '\r']);
+        // The first line has only the rest of the row in which the key begins.
+        let first = lines.next().unwrap_or_default();
+        let has_table = |line: &str, index| {
+            let table = line.split(delimiter).nth(index);
+            line.contains(delimiter) && table.and_then(parse_table).is_some()
+        };
+        lines.any(|line| match self.table.checked_sub(self.key) {
+            Some(index) => has_table(first, index),
+            None => has_table(line, self.table),
+        })
     }
 }
 
 fn parse_table(text: &str) -> Option<ObjectId> {
-    text.parse()
-        .map(ObjectId::table)
-        .or_else(|_| text.parse())
-        .ok()
-}
-
-/// Whether a key contains a line that looks like another row of the CSV. That happens if two stray
-/// quotes enclose several rows, which would then be lost silently.
-fn spans_rows(key: &str) -> bool {
-    let mut further_lines = key.split(['\n', '\r']).skip(1);
-    further_lines.any(|line| {
-        line.split_once(',')
-            .is_some_and(|(table, _)| parse_table(table.trim_ascii()).is_some())
+    let text = text.trim_ascii();
+    let id = text.parse().map(ObjectId::table).or_else(|_| text.parse());
+    id.ok().or_else(|| {
+        let number = whole_number::parse(text)?;
+        Some(ObjectId::table(number.try_into().ok()?))
     })
 }
 
@@ -149,7 +263,7 @@ mod tests {
     /// Returns the parsed rows as texts, followed by the error if there is one. Also asserts that
     /// the result is the same however the input is cut into pieces.
     fn parse(text: &[u8]) -> Vec<String> {
-        let [whole, others @ ..] = [usize::MAX, 4, 5, 7].map(|size| {
+        let [whole, others @ ..] = [usize::MAX, 1, 4, 5, 7].map(|size| {
             let mut parser = RowParser::new();
             let mut rows = Vec::new();
             let result = text.chunks(size).chain([&[][..]]).try_for_each(|piece| {
@@ -169,13 +283,51 @@ mod tests {
 
     #[test]
     fn header_quotes_and_line_ends_are_read() {
-        let text = "\u{feff}Table, key,cost\r\n7,é,1\r\n\r\nzone/1,\"a,\"\"\nb\", 0\ntable/2,,3";
+        let text = "Table, key,cost\r\n7,é,1\r\n\r\nzone/1,\"a,\"\"\nb\", 0\ntable/2,,3";
         assert_eq!(
             parse(text.as_bytes()),
             ["table/7 é 1", "zone/1 a,\"\nb 0", "table/2  3"]
         );
         assert_eq!(parse(b"1,a,1\r\n\n"), ["table/1 a 1"]);
         assert!(parse(b"").is_empty());
+    }
+
+    #[test]
+    fn forms_of_the_same_table_give_the_same_rows() {
+        for text in [
+            "1,a b,3\r2,\" c,;\",1200\r",
+            "1, a b , 3\n  \n2, \" c,;\", 1200",
+            "sep=;\ntable;key;cost;\n1;a b;3;\n2;\" c,;\";1200;\n;;;\n",
+            "\n1.0\ta b\t3.0\n2\t\" c,;\"\t1.2E+03\n",
+            "Requests, by table\n;;\n\"Table\";key;cost\n1;a b;3\n2;\" c,;\";1200\n",
+            "```csv\n1,a b,3\n2,\" c,;\",1200\n```\n",
+            "Cost|note|key|table\n3||a b|1\n1200|x|\" c,;\"|2\n",
+            "table,key,cost\n1,a b,3\nkey,table,cost\n\" c,;\",2,1200\n",
+        ] {
+            let expected = ["table/1 a b 3", "table/2  c,; 1200"];
+            assert_eq!(parse(text.as_bytes()), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn errors_fit_the_form_of_the_file() {
+        for (text, expected) in [
+            ("Requests\n1,a,1\n", "or have a header"),
+            (
+                "\"Requests\r\n\r\ntable,key,cost\r\n1,a,x",
+                "line 4: cost `x`",
+            ),
+            ("1,a,x\ntable,key,cost\n", "line 1: cost `x`"),
+            ("1,a,1\r\r \r1,a,x\r", "line 4: cost `x`"),
+            (
+                "key;table;cost\n\"a;1;1\n\"b;1;1\n",
+                "contains further rows",
+            ),
+            ("table,key,cost,note\n1,a,1\n", "4 fields of the header"),
+        ] {
+            let rows = parse(text.as_bytes());
+            assert!(rows.last().unwrap().contains(expected), "{rows:?}");
+        }
     }
 
     #[test]
@@ -188,14 +340,21 @@ mod tests {
                 "expected the 3 fields table,key,cost, found more",
             ),
             (
-                b"1,a,1,,,,,\n",
+                b"1,a,1,,,,,b\n",
                 "expected the 3 fields table,key,cost, found more",
             ),
-            (b"table,key,cost\n", "table `table`: expected an id"),
+            (b"Total,,3\n", "table `Total`: expected an id"),
+            (
+                b"table,key,key,cost\n",
+                "the header has table, key or cost twice",
+            ),
+            (b"1,a,1.000\n", "cost `1.000`: expected a whole number"),
+            (b"1,a\0,1\n", "a zero byte"),
+            (&[b','; 2_000], "the row has more than 1000 fields"),
             (b"1,\"a\nb\",-1\n", "cost `-1`: expected a whole number"),
             (b"1,\"a,1\n1,\"b,1\n", "the key contains further rows"),
-            (b"1,\xff,1\n", "the row is not UTF-8"),
-            (b"1,\xc3,\xa9\n", "the row is not UTF-8"),
+            (b"1,\xff,1\n", "the text is not UTF-8"),
+            (b"1,\xc3,\xa9\n", "the text is not UTF-8"),
             (unclosed.as_bytes(), "the row has more than 131072 bytes"),
         ] {
             let rows = parse(&[b"1,\"a\nb\",1\r\n\r\n\n", row].concat());

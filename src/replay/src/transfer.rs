@@ -22,6 +22,7 @@ use leasehold_exchange::message::PacketEncoding;
 use leasehold_exchange::packet::{VersionRange, negotiate};
 use leasehold_exchange::partition_writer::{Outgoing, PartitionWriter, RowCounts};
 use leasehold_exchange::stats::PacketStats;
+use leasehold_format::encoding::to_utf8;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{DurationExt, LocalTime};
 use tokio::sync::{mpsc, oneshot};
@@ -66,11 +67,6 @@ pub struct Options {
 /// What a [`Transfer`] reports while it runs.
 #[derive(Debug)]
 pub enum Event {
-    /// Another piece of the file was read.
-    Read {
-        /// The size of the piece.
-        bytes: usize,
-    },
     /// The state of the transfer, five times a second.
     Progress {
         /// Rows that the nodes have counted so far.
@@ -194,7 +190,6 @@ impl Transfer {
                     let now = self.now();
                     let parsed = piece.map_err(InputError::Read).and_then(|piece| {
                         is_at_end = piece.is_empty();
-                        on_event(Event::Read { bytes: piece.len() });
                         parser.parse(&piece, |table, key, cost| self.writer.push(now, table, key, cost))
                     });
                     self.error = parsed.err().map(ReplayError::Input);
@@ -295,9 +290,10 @@ impl Transfer {
 
 /// Reads a file on a thread, because a pipe can block for any time. The last piece is empty, or an
 /// error.
-fn read_in_background(mut file: Box<dyn Read + Send>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+fn read_in_background(file: Box<dyn Read + Send>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, pieces) = mpsc::channel(2);
     std::thread::spawn(move || {
+        let mut file = to_utf8(file);
         let mut buffer = vec![0; READ_BYTES];
         loop {
             let piece = match file.read(&mut buffer) {

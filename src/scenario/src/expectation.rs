@@ -2,6 +2,7 @@
 //! simulation measures, such as the unserved time of a partition. This file only parses the limits,
 //! and the crate `sim` checks them.
 
+use leasehold_format::duration;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::setting::parse_bytes;
 use serde::{Deserialize, Serialize};
@@ -90,7 +91,7 @@ impl Expectation {
         match (self.measure.unit(), quantity) {
             (Unit::Microseconds, Quantity::Number(1..)) => Err(no_duration()),
             (_, Quantity::Number(number)) => Ok(*number),
-            (Unit::Microseconds, Quantity::Text(text)) => humantime::parse_duration(text)
+            (Unit::Microseconds, Quantity::Text(text)) => duration::parse(text)
                 .map(|time| time.micros())
                 .map_err(|_| no_duration()),
             (Unit::Bytes, Quantity::Text(text)) => {

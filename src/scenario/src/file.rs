@@ -2,10 +2,15 @@
 //! instead of leaving that to serde, because a setting may be at the top level or in its section,
 //! and because each error should name its line.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
+use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_format::model::ids::shorten;
+use leasehold_format::quoting::limit_message;
 use leasehold_metadata::catalog::setting::Key;
 use leasehold_metadata::config::{Origin, Settings};
+use leasehold_metadata::counted::count;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde_json::{Value, json};
@@ -13,9 +18,13 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::{
-    Expectation, FileError, Operation, Scenario, ScenarioError, TableError, from_table, key_named,
-    keys, nearest_name,
+    Expectation, FileError, Operation, Scenario, ScenarioError, TableError, did_you_mean,
+    from_table, key_named, keys,
 };
+
+/// The limit for the lines, list elements and tables of a file, because the TOML parser needs more
+/// than 100 bytes of memory for each. It is enough for more than 100,000 operations.
+const MAX_ITEMS: usize = 2_000_000;
 
 /// The content of a file.
 #[derive(Debug, Default)]
@@ -48,6 +57,8 @@ impl SettingsFile {
     /// If the text is not TOML, a value has the wrong type, or a key is neither a setting nor one
     /// of `other_names`.
     pub fn parse(text: &str, origin: Origin, other_names: &[&str]) -> Result<Self, FileError> {
+        check_size(text)?;
+        let text = &*with_line_feeds(text);
         let mut parser = Parser {
             text,
             origin,
@@ -56,6 +67,7 @@ impl SettingsFile {
             file: Self::default(),
         };
         let table = DeTable::parse(text).map_err(|error| parser.toml_error(&error, 0..0))?;
+        parser.check_line_breaks(table.get_ref())?;
         parser.read_section("", table.get_ref())?;
         Ok(parser.file)
     }
@@ -118,6 +130,37 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
+    /// Refuses a line break in any key or text other than the description. No setting needs one,
+    /// and a later message that quotes the value would seem to have a further line.
+    fn check_line_breaks(&self, table: &DeTable<'_>) -> Result<(), FileError> {
+        for (key, item) in table {
+            self.check_one_line(key.get_ref(), key.span())?;
+            if key.get_ref() != "description" || !item.get_ref().is_str() {
+                self.check_line_breaks_in(item)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_line_breaks_in(&self, item: &Item<'_>) -> Result<(), FileError> {
+        match item.get_ref() {
+            DeValue::String(text) => self.check_one_line(text, item.span()),
+            DeValue::Array(items) => items
+                .iter()
+                .try_for_each(|item| self.check_line_breaks_in(item)),
+            DeValue::Table(table) => self.check_line_breaks(table),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_one_line(&self, text: &str, span: Range<usize>) -> Result<(), FileError> {
+        if text.contains('\n') {
+            let reason = format!("`{}` has a line break: remove it", shorten(text));
+            return Err(self.error(span, reason));
+        }
+        Ok(())
+    }
+
     fn add_name(&mut self, name: &'a str, item: &Item<'_>) -> Result<(), FileError> {
         if self.names.contains(&name) {
             return Err(self.error(item.span(), format!("`{name}` is set twice: remove one")));
@@ -130,8 +173,21 @@ impl<'a> Parser<'a> {
         self.add_name(key.name, item)?;
         key.check(&value)
             .map_err(|error| self.error(item.span(), format!("{}: {error}", key.name)))?;
+        if key.name == "node-names" {
+            self.check_node_names(item)?;
+        }
         self.file.lines.push((key, self.line(item.span())));
         self.file.settings.set(key.name, value, self.origin);
+        Ok(())
+    }
+
+    fn check_node_names(&self, names: &Item<'_>) -> Result<(), FileError> {
+        for item in names.get_ref().as_array().into_iter().flatten() {
+            if let Some(name) = item.get_ref().as_str().filter(|name| !is_name(name)) {
+                let reason = format!("node-names: `{}`: {NAME_RULES}", shorten(name));
+                return Err(self.error(item.span(), reason));
+            }
+        }
         Ok(())
     }
 
@@ -174,8 +230,8 @@ impl<'a> Parser<'a> {
                 "`{name}` does not belong in [{section}]: move it above the first section"
             );
         }
-        let nearest = nearest_name(name, valid.into_iter()).unwrap_or_default();
-        format!("there is no setting `{name}`; did you mean `{nearest}`?")
+        let hint = did_you_mean("; ", name, valid);
+        format!("there is no setting `{}`{hint}", shorten(name))
     }
 
     fn deserialize<T: DeserializeOwned>(&self, item: &Item<'_>) -> Result<T, FileError> {
@@ -207,14 +263,16 @@ impl<'a> Parser<'a> {
     }
 
     fn toml_error(&self, error: &toml::de::Error, within: Range<usize>) -> FileError {
-        let reason = error.message().to_owned();
-        self.error(error.span().unwrap_or(within), reason)
+        let span = error.span().unwrap_or(within);
+        let line = self.text.lines().nth(self.line(span.clone()) - 1);
+        let reason = line.and_then(describe_pasted_text);
+        self.error(span, reason.unwrap_or_else(|| error.message().to_owned()))
     }
 
     fn error(&self, span: Range<usize>, reason: String) -> FileError {
         FileError {
             line: self.line(span),
-            reason,
+            reason: limit_message(&reason),
         }
     }
 
@@ -222,6 +280,51 @@ impl<'a> Parser<'a> {
         let before = self.text.bytes().take(span.start);
         1 + before.filter(|byte| *byte == b'\n').count()
     }
+}
+
+/// Refuses a text with more than [`MAX_ITEMS`] before it is parsed.
+fn check_size(text: &str) -> Result<(), FileError> {
+    let mut separators = text.match_indices(['\n', '\r', ',', '.', '[']);
+    match separators.nth(MAX_ITEMS) {
+        Some((offset, _)) => Err(FileError {
+            line: 1 + text[..offset].matches('\n').count(),
+            reason: format!(
+                "more than {} lines and values, the limit of a file",
+                count(MAX_ITEMS as u64)
+            ),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Converts a text whose lines all end with CR, which TOML does not allow.
+fn with_line_feeds(text: &str) -> Cow<'_, str> {
+    if text.contains('\n') {
+        Cow::Borrowed(text)
+    } else {
+        Cow::Owned(text.replace('\r', "\n"))
+    }
+}
+
+/// Finds what a web page or a word processor has left in an invalid line. Such characters are hard
+/// to see, and the TOML parser only says what it has expected instead.
+fn describe_pasted_text(line: &str) -> Option<String> {
+    if line.trim_start().starts_with("```") {
+        return Some("this is a code fence of Markdown: remove the line".to_owned());
+    }
+    // Strings and comments may have any character.
+    let syntax = line.split(['"', '\'', '#']).next()?;
+    syntax.chars().find_map(|character| {
+        let (kind, advice) = match character {
+            '“' | '”' | '„' | '‘' | '’' => ("a typographic quote", "write \" instead"),
+            '\u{200b}' | '\u{feff}' => ("an invisible character", "remove it"),
+            _ if character.is_whitespace() && !character.is_ascii() => {
+                ("a special space", "write a plain space instead")
+            }
+            _ => return None,
+        };
+        Some(format!("{kind}, U+{:04X}: {advice}", u32::from(character)))
+    })
 }
 
 /// The names of the sections, with repetitions.
@@ -302,6 +405,37 @@ mod tests {
             (scenario.timings.lease_interval, scenario.timings.tick),
             (Duration::from_secs(4), Duration::from_millis(400))
         );
+    }
+
+    #[test]
+    fn lines_can_end_with_carriage_returns() {
+        let scenario = Scenario::parse("# old\rtables = 7\rnodes = 4\r").unwrap();
+        assert_eq!((scenario.cluster.tables, scenario.cluster.nodes), (7, 4));
+    }
+
+    #[test]
+    fn names_of_values_can_have_any_letter_case() {
+        let parse = |layout: &str, action: &str| {
+            let text = format!("layout = '{layout}'\n[[operation]]\nat = '1s'\ndo = '{action}'");
+            Scenario::parse(&text).unwrap()
+        };
+        assert_eq!(parse("Delta", "CRASH-NODE"), parse("delta", "crash-node"));
+    }
+
+    #[test]
+    fn errors_name_causes_that_are_hard_to_see() {
+        let too_many = format!("\nnode-names = [{}]", "1,".repeat(MAX_ITEMS));
+        for (text, expected) in [
+            ("```toml\ntables = 2", "line 1: this is a code fence"),
+            ("\ntables\u{a0}= 2", "line 2: a special space, U+00A0"),
+            ("duration = “5s”", "line 1: a typographic quote, U+201C"),
+            ("format = \"a\\nb\"", "line 1: `a\\nb` has a line break"),
+            (&too_many, "line 2: more than 2,000,000 lines and values"),
+        ] {
+            let error = Scenario::parse(text).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+        assert!(Scenario::parse("description = \"a\\nb\"").is_ok());
     }
 
     #[test]

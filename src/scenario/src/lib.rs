@@ -34,6 +34,7 @@ mod scenario;
 mod sections;
 mod start;
 mod stored_scenario;
+mod suggestion;
 mod swarm;
 mod tolerance;
 mod world_rules;
@@ -52,9 +53,11 @@ pub use crate::scenario::{Scenario, key_named, keys};
 #[doc(hidden)]
 pub use crate::sections::RETRANSMIT_DELAY;
 pub use crate::sections::{Clocks, Load, NetworkSettings};
-pub(crate) use crate::sections::{TableError, from_table, nearest_name};
+pub(crate) use crate::sections::{TableError, from_table};
 pub use crate::start::{PreviousScenario, SimulationStart, StartOptions, check_stored_scenario};
 pub use crate::stored_scenario::{load_scenario, scenario_of_entries};
+#[doc(hidden)]
+pub use crate::suggestion::did_you_mean;
 #[doc(hidden)]
 pub use crate::tolerance::{ROUNDING, Tolerances};
 pub use crate::world_rules::{StoreMajority, WorldRules};

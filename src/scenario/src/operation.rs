@@ -63,7 +63,7 @@ pub struct Operation {
     )]
     pub after: Option<Duration>,
     /// What happens.
-    #[serde(rename = "do")]
+    #[serde(rename = "do", deserialize_with = "sections::in_any_case")]
     pub action: Action,
     /// Name of the node. By default each node in turn.
     #[serde(skip_serializing_if = "Option::is_none")]

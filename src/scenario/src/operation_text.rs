@@ -4,9 +4,10 @@
 
 use std::str::FromStr;
 
+use leasehold_format::duration;
 use serde_json::{Map, Value};
 
-use crate::{Action, Operation, Parameter, ScenarioError, TableError, from_table, nearest_name};
+use crate::{Action, Operation, Parameter, ScenarioError, TableError, did_you_mean, from_table};
 
 /// The settings that every action takes.
 const COMMON_SETTINGS: [&str; 4] = ["at", "every", "on", "after"];
@@ -48,13 +49,15 @@ fn parse(text: &str) -> Result<Operation, String> {
 }
 
 fn parse_action(name: &str) -> Result<Action, String> {
-    let action = Action::ALL.iter().find(|action| action.name() == name);
+    let action = Action::ALL
+        .iter()
+        .find(|action| action.name().eq_ignore_ascii_case(name));
     action.copied().ok_or_else(|| {
         let mut names: Vec<_> = Action::ALL.iter().map(|action| action.name()).collect();
-        let nearest = nearest_name(name, names.iter().copied()).unwrap_or_default();
+        let hint = did_you_mean("\n", name, names.iter().copied());
         names.sort_unstable();
         format!(
-            "there is no action `{name}`; the actions are {}\ndid you mean `{nearest}`?",
+            "there is no action `{name}`; the actions are {}{hint}",
             names.join(", ")
         )
     })
@@ -130,8 +133,7 @@ fn is_setting(word: &str) -> bool {
 }
 
 fn is_duration(word: &str) -> bool {
-    word.ends_with(char::is_alphabetic)
-        && humantime::parse_duration(word.trim_start_matches('-')).is_ok()
+    word.ends_with(char::is_alphabetic) && duration::parse(word.trim_start_matches('-')).is_ok()
 }
 
 /// Guesses which setting a value without a name was meant for. That is the first setting of the
@@ -157,9 +159,9 @@ fn guess_setting(
 fn describe_unknown_setting(action: Action, name: &str) -> String {
     let own = action.parameters().iter().map(|parameter| parameter.name());
     format!(
-        "`{action}` has no `{name}`: it takes {}\ndid you mean `{}`?",
+        "`{action}` has no `{name}`: it takes {}{}",
         action.describe_settings(),
-        nearest_name(name, own.chain(COMMON_SETTINGS)).unwrap_or_default()
+        did_you_mean("\n", name, own.chain(COMMON_SETTINGS))
     )
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
+use leasehold_format::model::ids::shorten;
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::duration::{MAX_DURATION, duration_text, optional_text};
@@ -410,10 +411,13 @@ impl Scenario {
         }
         let mut seen = BTreeSet::new();
         for name in &self.node_names {
-            if name.is_empty() || name.contains(char::is_control) || !seen.insert(name) {
-                return invalid(format!(
-                    "node_names: {name:?} is empty, has a control character, or occurs twice"
-                ));
+            // The names of a file were checked when it was parsed. Those of a stored cluster need
+            // not follow all rules, because an import takes them as they are.
+            if name.is_empty() || name.contains(char::is_control) {
+                return invalid(format!("node-names: `{}`: {NAME_RULES}", shorten(name)));
+            }
+            if !seen.insert(name) {
+                return invalid(format!("node-names: `{name}` occurs twice: remove one"));
             }
         }
         let mut ids = self
@@ -464,7 +468,7 @@ impl Scenario {
         let mut seen = BTreeSet::new();
         for (zone, nodes) in &self.availability_zones {
             if !is_name(zone) {
-                return invalid(format!("{zone:?}: {NAME_RULES}"));
+                return invalid(format!("`{}`: {NAME_RULES}", shorten(zone)));
             }
             for node in nodes {
                 // `node_names` can have more names than there are nodes, because a stored cluster
@@ -588,6 +592,9 @@ mod tests {
                 "above 2 x max-skew",
             ),
             ("duration = '5 parsecs'", "not a duration"),
+            ("node-names = [' a']", NAME_RULES),
+            ("node-names = [\"a\\u202eb\"]", NAME_RULES),
+            ("node-names = ['a', 'a']", "`a` occurs twice"),
             (
                 "[cluster]\nzones = 1\n[store]\nformat = 'naive'",
                 "can't store distribution zones",

@@ -12,11 +12,12 @@ use leasehold_metadata::catalog::error::plain_message;
 use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::{DeserializeOwned, Error as _, IntoDeserializer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::error::ScenarioError;
+use crate::suggestion::did_you_mean;
 
 /// Time until a lost or held-back part of a simulated stream is sent again.
 pub const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
@@ -49,32 +50,12 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
     })
 }
 
-/// The valid name that is most like the given one, for a "did you mean" hint. A name that begins
-/// with the given text wins over one that differs in few letters. Words that other tools use, such
-/// as `kill` for `crash`, are translated first.
-pub(crate) fn nearest_name<T: AsRef<str>>(
-    given: &str,
-    valid: impl Iterator<Item = T>,
-) -> Option<T> {
-    const SYNONYMS: [(&str, &str); 9] = [
-        ("kill", "crash"),
-        ("reboot", "restart"),
-        ("suspend", "pause"),
-        ("isolate", "partition"),
-        ("disconnect", "partition"),
-        ("leader", "driver"),
-        ("etcd", "store"),
-        ("pause-store", "stall-store"),
-        ("add-table", "create-table"),
-    ];
-    let mut given = given.to_lowercase();
-    for (other, ours) in SYNONYMS {
-        given = given.replace(other, ours);
-    }
-    valid.min_by_key(|valid| {
-        let distance = strsim::damerau_levenshtein(&given, valid.as_ref());
-        (!valid.as_ref().starts_with(&given), distance)
-    })
+/// Deserializes the name of a variant, which may be written in any letter case.
+pub(crate) fn in_any_case<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    let name = String::deserialize(deserializer)?.to_lowercase();
+    T::deserialize(name.into_deserializer())
 }
 
 /// Extends serde's message about an unknown name: returns a hint at the nearest valid one.
@@ -84,7 +65,7 @@ fn nearest_name_hint(message: &str) -> String {
     let (true, Some(given)) = (is_unknown, quoted.next()) else {
         return String::new();
     };
-    nearest_name(given, quoted).map_or(String::new(), |valid| format!("\ndid you mean `{valid}`?"))
+    did_you_mean("\n", given, quoted)
 }
 
 pub(crate) fn check_range<T: PartialOrd + Display>(

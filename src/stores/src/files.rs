@@ -1,13 +1,12 @@
-//! Creates and replaces files so that a power failure leaves either the old file or the complete
-//! new one. A replaced file keeps what the operator has set up for it: its owner, its permissions
-//! and any symbolic link to it. The sled store and the commands that write output files use these
-//! functions.
+//! Operations on files and directories that the sled store and the commands share: durable
+//! creation, temporary directories, owners and permissions, and symbolic links.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use tempfile::{NamedTempFile, TempDir};
+use leasehold_format::encoding::read_text;
+use tempfile::TempDir;
 
 /// Maximum number of symbolic links that are followed from one path.
 const MAX_LINKS: usize = 40;
@@ -15,114 +14,12 @@ const MAX_LINKS: usize = 40;
 /// Maximum size of a file for [`read_small_file`], bytes.
 const MAX_SMALL_FILE_BYTES: u64 = 4 << 20;
 
-/// Who may read a newly created file. A file that replaces another one keeps the permissions of the
-/// old file instead. This has no effect on Windows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Readers {
-    /// Only its owner.
-    Owner,
-    /// All users that the umask allows.
-    All,
-}
-
-/// A file that gets its name only when it is complete and on disk. It is removed if it is dropped
-/// before that.
-///
-/// If it replaces a file, it gets the owner, group, mode and extended attributes of that one. A
-/// symbolic link stays, and its target is replaced.
-#[derive(Debug)]
-pub struct AtomicFile {
-    temporary: NamedTempFile,
-    target: PathBuf,
-}
-
-impl AtomicFile {
-    /// Creates an empty temporary file in the directory of `path`.
-    ///
-    /// # Errors
-    /// If the file can't be created, or can't get the owner of the one that it is to replace.
-    pub fn create(path: &Path, readers: Readers) -> io::Result<Self> {
-        let target = follow_links(path)?;
-        let is_replacement = target.exists();
-        let mut builder = tempfile::Builder::new();
-        builder.prefix(".leasehold-").suffix(".part");
-        if readers == Readers::All && !is_replacement {
-            #[cfg(unix)]
-            builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
-        }
-        let temporary = builder.tempfile_in(directory_of(&target))?;
-        if is_replacement {
-            copy_access(&target, temporary.path())?;
-        }
-        Ok(Self { temporary, target })
-    }
-
-    /// The name of the file until it is complete.
-    pub fn temporary_path(&self) -> &Path {
-        self.temporary.path()
-    }
-
-    /// Syncs the file, gives it its name, and syncs its directory. Returns its size, bytes.
-    ///
-    /// # Errors
-    /// If one of these steps fails. The error is [`ErrorKind::AlreadyExists`] if a file has that
-    /// name already and `may_replace` is false.
-    pub fn commit(self, may_replace: bool) -> io::Result<u64> {
-        let file = self.temporary.as_file();
-        file.sync_all()?;
-        let size = file.metadata()?.len();
-        // Not every file system of Windows can rename an open file.
-        let closed = self.temporary.into_temp_path();
-        if may_replace {
-            closed.persist(&self.target)?;
-        } else {
-            closed.persist_noclobber(&self.target)?;
-        }
-        sync_directory(directory_of(&self.target)).map_err(|error| {
-            io::Error::other(format!("the file is written, but a power failure may undo that, because its directory can't be synced: {error}"))
-        })?;
-        Ok(size)
-    }
-}
-
-impl Write for AtomicFile {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.temporary.as_file().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.temporary.as_file().flush()
-    }
-}
-
-/// Creates or replaces a file through an [`AtomicFile`]. A device or a pipe is written to directly.
+/// Reads a text file that is expected to be small, such as a certificate.
 ///
 /// # Errors
-/// If the file can't be written.
-pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    if fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
-        return File::options().write(true).open(path)?.write_all(bytes);
-    }
-    let mut file = AtomicFile::create(path, Readers::All)?;
-    file.write_all(bytes)?;
-    file.commit(true).map(drop)
-}
-
-/// Reads a file that is expected to be small, such as a certificate.
-///
-/// # Errors
-/// If it can't be read, or has more than 4 MiB.
-pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(MAX_SMALL_FILE_BYTES + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_SMALL_FILE_BYTES {
-        return Err(io::Error::other(format!(
-            "it has more than {MAX_SMALL_FILE_BYTES} bytes"
-        )));
-    }
-    Ok(bytes)
+/// If it can't be read, is not text, or has more than 4 MiB.
+pub fn read_small_file(path: &Path) -> io::Result<String> {
+    read_text(File::open(path)?, MAX_SMALL_FILE_BYTES)
 }
 
 /// A text that is the same for all paths to a file or a directory, but differs for a copy.
@@ -151,6 +48,34 @@ pub fn create_private_directory(parent: &Path, prefix: &str) -> io::Result<TempD
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
     builder.prefix(prefix).tempdir_in(parent)
+}
+
+/// The places for temporary files, the best one first. In a container with a read-only root,
+/// `/dev/shm` is usually still writable.
+pub(crate) fn temporary_places() -> impl Iterator<Item = PathBuf> {
+    let places = [std::env::temp_dir(), PathBuf::from("/dev/shm")];
+    places.into_iter().filter(|place| place.is_dir())
+}
+
+/// Creates a [private directory](create_private_directory) in `TMPDIR`, or else in `/dev/shm`.
+///
+/// # Errors
+/// If neither is writable.
+pub fn create_temporary_directory(prefix: &str) -> io::Result<TempDir> {
+    temporary_places()
+        .find_map(|place| create_private_directory(&place, prefix).ok())
+        .ok_or_else(|| {
+            io::Error::other(format!(
+                "can't create a temporary directory in {}: set TMPDIR to a writable directory",
+                std::env::temp_dir().display()
+            ))
+        })
+}
+
+/// Whether a file system has an entry with this name in the root of a new volume. A directory with
+/// only such entries counts as empty.
+pub fn is_part_of_empty_volume(name: &str) -> bool {
+    ["lost+found", ".snapshot", ".zfs"].contains(&name)
 }
 
 /// Creates a file that never has a more permissive mode than `model`. Fails if the name exists,
@@ -317,7 +242,7 @@ pub fn link_chain(path: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// The file that a path leads to. Unlike with [`fs::canonicalize`], it need not exist.
-fn follow_links(path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn follow_links(path: &Path) -> io::Result<PathBuf> {
     link_chain(path)
         .find(|path| !path.is_symlink())
         .ok_or_else(|| io::Error::other("too many levels of symbolic links"))
@@ -339,36 +264,6 @@ pub fn is_same_file(first: &Path, second: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[cfg(unix)]
-    fn replaced_file_keeps_its_mode_and_the_link_to_it() {
-        use std::os::unix::fs::{PermissionsExt, symlink};
-
-        let directory = tempfile::tempdir().unwrap();
-        let [file, link] = ["file", "link"].map(|name| directory.path().join(name));
-        symlink("file", &link).unwrap();
-        write_atomically(&link, b"old").unwrap();
-        fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
-        write_atomically(&link, b"new").unwrap();
-        assert!(link.is_symlink());
-        assert_eq!(fs::read(&file).unwrap(), b"new");
-        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);
-    }
-
-    #[test]
-    fn file_that_appears_meanwhile_is_replaced_only_if_that_is_allowed() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("file");
-        let file = AtomicFile::create(&path, Readers::Owner).unwrap();
-        fs::write(&path, "other").unwrap();
-        assert_eq!(
-            file.commit(false).unwrap_err().kind(),
-            ErrorKind::AlreadyExists
-        );
-        assert_eq!(fs::read(&path).unwrap(), b"other");
-        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
-    }
 
     #[test]
     fn new_directories_are_removed_unless_they_have_files() {

@@ -2,8 +2,8 @@
 //! instead.
 //!
 //! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with
-//! the feature of that name. [`backup`] copies any store to a file and back, and [`files`] replaces
-//! files safely.
+//! the feature of that name. [`backup`] copies any store to a file and back, and [`atomic_file`]
+//! replaces files safely.
 //!
 //! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction.
 //! `tests/store/contract.rs` runs the same tests on each implementation, also on the one in memory.
@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+pub mod atomic_file;
 pub mod backup;
 #[cfg(feature = "etcd")]
 pub mod etcd;

@@ -2,18 +2,26 @@
 
 use std::io::{self, Write};
 
-use leasehold_format::bom::strip_bom;
 use leasehold_format::model::batch::{BatchError, LeaseBatch};
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::quoting::{escape_control, limit_message};
+use leasehold_metadata::counted::count;
 use serde::de::DeserializeOwned;
 use serde_json::{Deserializer, Value};
 use thiserror::Error;
 
-use crate::characters::{line_at, to_utf8};
+use crate::characters::line_at;
 use crate::time::{plausible_time, utc_seconds};
+
+/// The largest number of leases that [`parse`] reads.
+pub const MAX_LEASES: u64 = 4_000_000;
+
+/// The largest invalid object whose wrong field is searched. The search needs many times as much
+/// memory.
+const MAX_DIAGNOSED_BYTES: usize = 1 << 20;
 
 /// Why lines of JSON are not a batch.
 #[derive(Debug, Error)]
@@ -46,12 +54,16 @@ pub fn write(out: &mut dyn Write, batch: &LeaseBatch) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads leases from objects or arrays of objects, in UTF-8 or UTF-16. An object can have several
-/// lines, as `jq` prints it. The dictionary of nodes follows the order of the leases.
-pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
-    let text = to_utf8(bytes);
-    let text = strip_bom(&text);
+/// Reads leases from objects or arrays of objects, in a text that has passed
+/// [`to_utf8`](leasehold_format::encoding::to_utf8). An object can have several lines, as `jq`
+/// prints it. The dictionary of nodes follows the order of the leases.
+pub fn parse(text: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
+    parse_at_most(text, MAX_LEASES)
+}
+
+fn parse_at_most(text: &[u8], max_leases: u64) -> Result<LeaseBatch, JsonLinesError> {
     let mut parser = Parser {
+        max_leases,
         text,
         rest: text.trim_ascii_start(),
         leases: Vec::new(),
@@ -93,6 +105,7 @@ struct Parser<'a> {
     /// The part of `text` that is not read yet. It never begins with white space.
     rest: &'a [u8],
     leases: Vec<Lease>,
+    max_leases: u64,
     /// Where in `text` the lease of each partition begins, so that the error for a duplicate can
     /// name its first line.
     offsets: GroupMap<usize>,
@@ -119,7 +132,7 @@ impl Parser<'_> {
         // We require a `{`, because serde would also accept a lease as an array of its field
         // values.
         let (Some(b'{'), Some(lease)) = (self.rest.first(), values.next()) else {
-            let why = if strip_bom(self.rest) == self.rest {
+            let why = if !self.rest.starts_with("\u{feff}".as_bytes()) {
                 "not a JSON object: write the leases as `leasehold decode` does"
             } else {
                 "a byte order mark within the file: remove it"
@@ -127,6 +140,12 @@ impl Parser<'_> {
             return Err(self.error(why.to_owned()));
         };
         let lease = lease.map_err(|error| self.json_error(&error))?;
+        if self.leases.len() as u64 == self.max_leases {
+            let limit = count(self.max_leases);
+            return Err(self.error(format!(
+                "more than {limit} leases, the limit of this command"
+            )));
+        }
         let group = lease.group;
         if let Some(first) = self.offsets.insert(group, self.offset()) {
             let first = line_at(self.text, first);
@@ -162,6 +181,7 @@ impl Parser<'_> {
 
     fn error(&self, reason: String) -> JsonLinesError {
         let line = line_at(self.text, self.offset());
+        let reason = limit_message(&escape_control(&reason, &[]));
         JsonLinesError::InvalidLine { line, reason }
     }
 
@@ -199,6 +219,7 @@ fn diagnose(text: &[u8]) -> Option<String> {
         ("prolongable", field_error::<bool>),
         ("proposed_candidate", field_error::<Option<String>>),
     ];
+    let text = text.get(..MAX_DIAGNOSED_BYTES).unwrap_or(text);
     let fields: Value = Deserializer::from_slice(text).into_iter().next()?.ok()?;
     FIELDS.into_iter().find_map(|(name, validate)| {
         let why = validate(fields.get(name)?)?;
@@ -209,4 +230,25 @@ fn diagnose(text: &[u8]) -> Option<String> {
 fn field_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
     let error = serde_json::from_value::<T>(value.clone()).err()?;
     Some(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::codec::decode;
+
+    use super::*;
+
+    #[test]
+    fn reading_stops_at_the_first_lease_above_the_limit() {
+        let sample = include_bytes!("../../format/samples/restart-storm.bin");
+        let batch = decode(sample).unwrap().batch;
+        let mut text = Vec::new();
+        write(&mut text, &batch).unwrap();
+        let parsed = parse_at_most(&text, batch.len() as u64).unwrap();
+        assert_eq!(parsed.len(), batch.len());
+        assert_eq!(
+            parse_at_most(&text, 2).unwrap_err().to_string(),
+            "line 3, more than 2 leases, the limit of this command"
+        );
+    }
 }

@@ -2,9 +2,10 @@
 //! instead.
 //!
 //! The text that commands and the HTTP API print or read once for each lease or row: [`numbers`],
-//! [`time`], the layout of a [`table`], leases as [`json_lines`] and as [`lease_entries`],
-//! [`size_records`] as CSV and JSON, and the [`hexadecimal`] digits of a dump. [`wrap`] breaks
-//! paragraphs into lines, and [`characters`] converts and escapes text.
+//! [`time`], [`dates`], the layout of a [`table`], leases as [`json_lines`] and as
+//! [`lease_entries`], [`size_records`] as CSV and JSON, and a [`key_list`]. [`wrap`] breaks
+//! paragraphs into lines, [`line_reader`] reads lines, and [`characters`] finds the line of an
+//! error.
 //!
 //! The commands and the HTTP server are compiled with little optimisation, which is too slow for a
 //! million rows. So the functions that do the work here are not generic: generic code is compiled
@@ -14,11 +15,14 @@
 #![warn(unreachable_pub)]
 
 pub mod characters;
-pub mod hexadecimal;
+pub mod dates;
 pub mod json_lines;
+pub mod key_list;
 pub mod lease_entries;
+pub mod line_reader;
 pub mod numbers;
 pub mod size_records;
 pub mod table;
 pub mod time;
+pub mod whole_number;
 pub mod wrap;

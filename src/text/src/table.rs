@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use crate::characters::escape_control;
+use leasehold_format::quoting::escape_control;
 
 /// A column of a table.
 pub struct Column<'a> {

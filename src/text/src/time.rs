@@ -6,8 +6,11 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use leasehold_format::duration;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+
+use crate::dates::parse_date;
 
 /// The years 2000 to 2099, in Unix milliseconds.
 const PLAUSIBLE_MILLIS: Range<u64> = 946_684_800_000..4_102_444_800_000;
@@ -85,38 +88,6 @@ pub fn plausible_time(unix_millis: u64) -> Option<ClusterTime> {
         .then(|| ClusterTime::from_millis(unix_millis))
 }
 
-/// Parses a date with an optional time of day and offset. Rounds down to a millisecond.
-pub fn parse_date(text: &str) -> Option<ClusterTime> {
-    let text = text.to_ascii_uppercase();
-    let text = text
-        .trim_end_matches(" UTC")
-        .trim_end_matches(" GMT")
-        .trim_end_matches("[UTC]")
-        .trim_end_matches('Z');
-    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
-    let parse = |date: &str, time: &str| {
-        let seconds = if time.len() == 5 { ":00" } else { "" };
-        let time = humantime::parse_rfc3339_weak(&format!("{date}T{time}{seconds}")).ok()?;
-        time.duration_since(UNIX_EPOCH).ok()
-    };
-    let time = parse(date, time.trim_end())?;
-    // Go and Java write the name of the time zone after the offset.
-    let offset = offset.split([' ', '[']).next()?;
-    // ISO 8601 allows +01 and +0100 as well as +01:00.
-    let offset = match offset.split_at_checked(3) {
-        Some((hours, "")) => format!("{hours}:00"),
-        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
-        _ => offset.to_owned(),
-    };
-    let since_epoch = match offset.split_at_checked(1) {
-        None => time,
-        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?)?,
-        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?)?,
-    };
-    Some(ClusterTime::ZERO + since_epoch.floor_millis())
-}
-
 /// A cluster time, as commands and the HTTP API take it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PastTime {
@@ -161,10 +132,11 @@ impl FromStr for PastTime {
             Ok(Self::At(ClusterTime::ZERO))
         } else if let Ok(millis) = text.parse() {
             plausible_time(millis).map(Self::At).ok_or(InvalidTime)
-        } else if let Ok(ago) = humantime::parse_duration(text) {
+        } else if let Ok(ago) = duration::parse(text) {
             Ok(Self::Ago(ago.floor_millis()))
         } else {
-            parse_date(text).map(Self::At).ok_or(InvalidTime)
+            let date = parse_date(text).ok_or(InvalidTime)?;
+            Ok(Self::At(date.time))
         }
     }
 }

@@ -130,12 +130,14 @@ documents! {
     architecture: "docs/ARCHITECTURE.md",
     #[ignore = "slow"]
     benchmarks: "docs/BENCHMARKS.md",
+    compare: "docs/COMPARE.md",
     contributing: "docs/CONTRIBUTING.md",
     evidence: "docs/EVIDENCE.md",
     formats: "docs/FORMATS.md",
     glossary: "docs/GLOSSARY.md",
     #[ignore = "needs curl"]
     http: "docs/HTTP.md",
+    limits: "docs/LIMITS.md",
     #[ignore = "needs curl"]
     operations: "docs/OPERATIONS.md",
     #[ignore = "slow"]

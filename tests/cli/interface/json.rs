@@ -15,6 +15,9 @@ use crate::support::flags::SLOW_STORE;
 use crate::support::ignite::{dump_of_three, serve_recorded};
 use crate::support::processes::{Instance, Node, start_run};
 
+const LISTING: &str = "table,partition,holder,start,expiration,role\n\
+                       x,0,a,2026-03-20 09:30,2026-03-20 09:35,leader";
+
 /// Runs commands in one folder, and collects the fields that they print.
 struct Outputs {
     folder: TempDir,
@@ -85,6 +88,8 @@ fn json_about_stored_data_is_kept() {
 
     outputs.write_file("dump.txt", dump_of_three());
     outputs.add("import --json", "dump.txt --data from-dump");
+    outputs.write_file("leases.csv", LISTING);
+    outputs.add("import --json", "leases.csv --data from-listing");
     let ignite = serve_recorded("three");
     outputs.add("import --json --ignite", &format!("{ignite} --data rest"));
     outputs.names.assert_keeps_snapshot("json-stored.txt");
@@ -141,6 +146,8 @@ fn json_of_simulations_is_kept() {
 fn json_of_measurements_is_kept() {
     let mut outputs = Outputs::new();
     outputs.add("compare --json", "--tables 1");
+    outputs.write_file("leases.csv", LISTING);
+    outputs.add("compare --json", "leases.csv");
     outputs.write_file("saved.json", include_str!("../../data/compare-0.3.0.json"));
     outputs.add(
         "compare --json --baseline",

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_embed::http_client::ServerUrl;
+use leasehold_format::duration;
 use leasehold_ignite::RestApi;
 
 use crate::args::store::{env_variable, first_line};
@@ -29,7 +30,7 @@ pub(crate) struct IgniteArgs {
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
     /// Maximum time for each answer of the cluster
-    #[arg(long, value_name = "DURATION", default_value = "20s", requires = "ignite", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "20s", requires = "ignite", value_parser = duration::parse)]
     timeout: Duration,
     #[command(flatten)]
     tls: TlsFileArgs,
@@ -51,9 +52,7 @@ impl IgniteArgs {
                 );
             }
             Some(url) if url.contains('#') || url.parse::<ServerUrl>().is_err() => {
-                return usage(
-                    "--ignite expects http://HOST:PORT or https://HOST:PORT, without a path",
-                );
+                return usage("--ignite expects http://HOST:PORT or https://HOST:PORT");
             }
             Some(url) => url,
         };

@@ -83,7 +83,7 @@ impl AccessArgs {
     pub(crate) fn access(&self) -> Result<Access, CommandError> {
         let access = access_for_address(self.address(), &self.tokens, &self.tls)?;
         Ok(Access {
-            allow_faults: self.allow_faults || access.local_only,
+            allow_faults: self.allow_faults || self.address().ip().is_loopback(),
             ..access
         })
     }
@@ -154,7 +154,6 @@ pub(crate) fn access_for_address(
         reader_tokens: read(&tokens.reader_token_file)?,
         admin_tokens: read(&tokens.admin_token_file)?,
         tls: tls.load()?,
-        local_only: listen.ip().is_loopback(),
         ..Access::default()
     };
     for (role, tokens) in access.tokens() {
@@ -170,13 +169,14 @@ pub(crate) fn access_for_address(
             )));
         }
     }
-    if !access.local_only && !access.has_credentials() {
+    let is_local = listen.ip().is_loopback();
+    if !is_local && !access.has_credentials() {
         return Err(CommandError::Usage(format!(
             "other machines can reach {listen}: set a token that requests must send, with \
              --token-file (`openssl rand -hex 32 > token` creates one), or use --client-cert-auth"
         )));
     }
-    if !access.local_only && !access.tls.is_enabled() && !access.tls.allows_insecure_transport() {
+    if !is_local && !access.tls.is_enabled() && !access.tls.allows_insecure_transport() {
         return Err(CommandError::Usage(format!(
             "other machines would send their tokens to {listen} in plain text: use TLS with \
              --cert-file, --key-file and --trusted-ca-file, or allow plain text with \

@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
+use leasehold_format::duration;
 use leasehold_metadata::catalog::setting::{Key, Scope};
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::{Scenario, keys};
@@ -172,8 +173,7 @@ fn parse_value(key: &Key, text: &str) -> Result<String, String> {
 }
 
 fn is_file_name(latency: &str) -> bool {
-    Path::new(latency).exists()
-        || !(latency.contains('=') || humantime::parse_duration(latency).is_ok())
+    Path::new(latency).exists() || !(latency.contains('=') || duration::parse(latency).is_ok())
 }
 
 /// Reads the write latency from a JSON report of `store-bench`, and returns it as a value for

@@ -4,8 +4,6 @@
 use std::error::Error;
 use std::num::{IntErrorKind, ParseFloatError, ParseIntError};
 
-use humantime::DurationError;
-
 /// The whole message of an error, without the label `error:`.
 pub(crate) fn message(error: &clap::Error) -> String {
     let text = error.render().to_string();
@@ -20,7 +18,7 @@ pub(crate) fn message(error: &clap::Error) -> String {
     }
 }
 
-/// Why a value can't be parsed. The parsers of numbers and durations only say where they have
+/// Why a value can't be parsed. The parsers of numbers only say where they have
 /// stopped, so their messages are replaced by what the user should write.
 pub(crate) fn describe_source(source: &(dyn Error + 'static)) -> String {
     let reason = if let Some(error) = source.downcast_ref::<ParseIntError>() {
@@ -31,8 +29,6 @@ pub(crate) fn describe_source(source: &(dyn Error + 'static)) -> String {
         }
     } else if source.is::<ParseFloatError>() {
         "expected a number, for example 2 or 0.5"
-    } else if source.is::<DurationError>() {
-        "expected a duration, for example 500ms, 90s or 1h"
     } else {
         return source.to_string();
     };

@@ -23,6 +23,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use leasehold_format::duration;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -99,11 +100,11 @@ pub(crate) struct Check {
     seeds: Option<Range<u64>>,
     /// Cluster time to simulate in each run, for example 90s or 1h. The scenario's faults end
     /// shortly before the run ends [default: the scenario's duration, or 10m]
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     run_for: Option<Duration>,
     /// Stop starting new runs after this much real time, for example 90s or 10m. Without --seeds,
     /// the command runs as many seeds as fit in this time
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse,
         conflicts_with = "replay")]
     time_limit: Option<Duration>,
     /// Continue after a violation, and report every seed that has one
@@ -141,10 +142,10 @@ pub(crate) struct Check {
     #[arg(long, hide_short_help = true, value_name = "NODE", requires = "view")]
     node: Option<String>,
     /// Start the transcript or the page at this cluster time, for example 90s
-    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = duration::parse)]
     from: Option<Duration>,
     /// End the transcript or the page before this cluster time
-    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = duration::parse)]
     until: Option<Duration>,
     /// Also print the measurements, the recorded outages, the injected faults and the settings. A
     /// transcript or a page then includes routine events: ticks, heartbeats and idle progress

@@ -9,13 +9,17 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use leasehold_compare::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_format::codec::{self, Format, record};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_text::json_lines;
 
 use crate::args::files::NamedFiles;
 use crate::args::{name_parser, parse_revision};
 use crate::input::{Input, Payload, refuse_directory};
-use crate::output::{CommandError, Context, print_with, warn};
+use crate::lease_input::{ColumnArgs, batch_of_listing, warn_of_json};
+use crate::output::{CommandError, Context, print_message, print_with, wrapped_text};
 use crate::output_file;
 use crate::query::records::print_leases;
 
@@ -68,18 +72,22 @@ impl Decode {
     }
 }
 
-/// Write a batch from leases, one JSON object per line
+/// Write a batch from a file of leases
 ///
-/// The input has the form that `leasehold decode` prints. It can also be indented, or be a JSON
-/// array. The order of the leases can change the bytes of the batch, because nodes enter its
-/// dictionary in the order in which they first appear.
+/// The command reads the same files as `leasehold compare`: the output of `leasehold decode`, which
+/// can also be indented or be a JSON array, a CSV, the listing of another database, or a batch in
+/// another format. The order of the leases can change the bytes of the batch, because nodes enter
+/// its dictionary in the order in which they first appear.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    leasehold decode old.bin | leasehold encode --format compact -o new.bin")]
+#[command(after_help = "Examples:
+  leasehold encode leases.csv --format columnar -o batch.bin
+  leasehold decode old.bin | leasehold encode --format compact -o new.bin")]
 pub(crate) struct Encode {
-    /// File with the leases, one JSON object per line. `-` is standard input
+    /// File with the leases. `-` is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
+    #[command(flatten)]
+    columns: ColumnArgs,
     /// Format of the new batch. compact is the oldest format of a release of Ignite that can
     /// store the leases
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
@@ -106,11 +114,8 @@ impl Encode {
             output_file::check(&self.output, self.force, &files.except(&["output"]))?;
         }
         let input = Input::new(self.file);
-        let batch = json_lines::parse(&input.read()?).context(input.name())?;
+        let batch = read_leases(&input, &self.columns)?;
         let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
-        if let Some(problem) = json_lines::warning(&batch) {
-            warn(format_args!("{}: {problem}", input.name()));
-        }
         if self.record {
             let format = self.format.variant_for(&batch);
             bytes = record::encode_record(format, &bytes).context(input.name())?;
@@ -119,6 +124,37 @@ impl Encode {
             print_with(|out| out.write_all(&bytes))
         } else {
             output_file::write(&self.output, &bytes, self.force)
+        }
+    }
+}
+
+fn read_leases(input: &Input, columns: &ColumnArgs) -> Result<LeaseBatch, CommandError> {
+    let name = input.name();
+    match columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)? {
+        LeaseFile::Binary(bytes) => {
+            let decoded = Payload::new(name.clone(), bytes, None)?.decode_lenient();
+            let decoded = decoded.map_err(|error| {
+                CommandError::Failed(format!("{}. {}", error.message(), LeaseFile::OTHER_FORMS))
+            })?;
+            if let Some(doubt) = decoded.doubt {
+                let why = format!(
+                    "{doubt}. To accept leases that can be wrong, pipe them through `leasehold decode --lenient`"
+                );
+                return Err(CommandError::with_context(name, why));
+            }
+            check_name_bytes(&decoded.batch).context(name)?;
+            Ok(decoded.batch)
+        }
+        LeaseFile::Json(batch) => {
+            warn_of_json(&name, &batch);
+            Ok(batch)
+        }
+        LeaseFile::Listing(listing) => {
+            let (batch, notes) = batch_of_listing(&name, &listing)?;
+            for note in notes {
+                print_message(&wrapped_text(&note));
+            }
+            Ok(batch)
         }
     }
 }

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_embed::clock::{monotonic, wall_clock};
+use leasehold_format::duration;
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::duration::parse_millis;
@@ -117,7 +118,7 @@ pub(crate) struct Plan {
 
     /// Maximum age of the tables. By default the cluster is new, as in `run`. Leases of different
     /// ages take more bytes
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = duration::parse,
           default_value = "0s", conflicts_with_all = ["data", "url"])]
     age: Duration,
     /// Number of new tables per day. The forecast then includes their bytes, and says on which
@@ -169,7 +170,6 @@ impl Plan {
         }
         let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
-        live::abort_on_signal()?;
         // If only the distribution zones have leases in one model, drop the tables in all models,
         // so that they are compared on the same leases.
         if bases

@@ -3,7 +3,7 @@
 //! The leases come from a running instance or straight from a store. They can also be read at an
 //! earlier revision or time, as long as the store keeps that history.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::num::NonZero;
 
 use clap::Args;
@@ -19,6 +19,7 @@ use leasehold_metadata::records::sizes::SizeRequest;
 use leasehold_text::time::PastTime;
 
 use crate::args::parse_revision;
+use crate::input::read_line;
 use crate::live::exit_on_signal;
 use crate::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
@@ -370,14 +371,17 @@ impl Leases {
     fn follow(&self, client: &Client) -> Result<(), CommandError> {
         exit_on_signal()?;
         let failed = |why: &dyn std::fmt::Display| CommandError::with_context(client.url(), why);
-        let lines = client.stream("/v1/events")?.lines();
+        let mut events = client.stream("/v1/events")?;
         if std::io::stderr().is_terminal() {
             print_message(&format!("watching {}; stop with Ctrl-C", client.url()));
         }
-        for line in lines {
-            let line = line.map_err(|error| failed(&format!("the event stream broke: {error}")))?;
+        let broken = |error| failed(&format!("the event stream broke: {error}"));
+        let mut bytes = Vec::new();
+        while read_line(&mut events, &mut bytes).map_err(broken)? > 0 {
+            let line = String::from_utf8_lossy(&bytes).into_owned();
+            bytes.clear();
             // The other lines of a server-sent event are its name and its id.
-            let Some(data) = line.strip_prefix("data: ") else {
+            let Some(data) = line.trim_end().strip_prefix("data: ") else {
                 continue;
             };
             let event = client_json::parse_event(data).map_err(|error| failed(&error))?;

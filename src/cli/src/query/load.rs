@@ -4,7 +4,7 @@
 //! instance for the latest one. With `--file` it computes the same key statistics from a list of
 //! keys instead.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +12,6 @@ use clap::Args;
 use leasehold_daemon::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, Window,
 };
-use leasehold_format::bom::strip_bom;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_sim::cluster::{READ_COST, WRITE_COST};
@@ -20,13 +19,14 @@ use leasehold_sketch::key::MAX_KEY_LEN;
 use leasehold_sketch::quantiles::MAX_WEIGHT;
 use leasehold_sketch::split::WeightDistribution;
 use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
+use leasehold_text::key_list;
 use serde::Serialize;
 
 use crate::input::Input;
 use crate::live::exit_on_signal;
 use crate::output::{
-    CommandError, Table, count, counted, decimal, print_message, print_with, short_duration,
-    utc_seconds, write_json,
+    CommandError, Context, Table, count, counted, decimal, print_message, print_with,
+    short_duration, utc_seconds, warn, write_json,
 };
 use crate::query::{Client, InstanceArgs};
 
@@ -56,7 +56,7 @@ const MAX_WAIT: Duration = Duration::from_secs(12);
   cut -f 2 access.log | leasehold hot --file - --json
 
 The file has one key per line, optionally followed by a tab and an integer
-weight.")]
+weight. Spaces around a key are ignored. Write binary keys in hexadecimal.")]
 pub(crate) struct Hot {
     /// Show only this table, for example table/7 or zone/1
     table: Option<ObjectId>,
@@ -512,10 +512,6 @@ fn shorten_key(key: &str, max: usize) -> String {
     format!("{begin}…{end}")
 }
 
-/// The limit for a line in the file of `--file`. A file with longer lines is surely not a list of
-/// keys.
-const MAX_LINE_BYTES: u64 = 1 << 20;
-
 /// Statistics of the keys in a file.
 #[derive(Debug, Serialize)]
 struct KeyFileStatistics {
@@ -532,71 +528,30 @@ struct KeyFileStatistics {
 /// Reads one key per line, optionally with a tab and a weight.
 fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandError> {
     let name = input.name();
-    let mut reader = BufReader::with_capacity(1 << 16, input.open()?);
     let mut statistics = TableStatistics::new(StatisticsMode::Weight);
-    let (mut line, mut number, mut lines, mut truncated) = (Vec::new(), 0_u64, 0, 0);
-    loop {
-        line.clear();
-        number += 1;
-        let read = reader
-            .by_ref()
-            .take(MAX_LINE_BYTES)
-            .read_until(b'\n', &mut line);
-        let failed =
-            |why: String| CommandError::with_context(&name, format!("line {number}: {why}"));
-        if read.map_err(|error| failed(error.to_string()))? == 0 {
-            break;
-        }
-        if line.len() as u64 == MAX_LINE_BYTES {
-            return Err(failed(format!(
-                "longer than {MAX_LINE_BYTES} bytes: expected one key per line"
-            )));
-        }
-        let text = line.strip_suffix(b"\n").unwrap_or(&line);
-        let mut text = text.strip_suffix(b"\r").unwrap_or(text);
-        if number == 1 {
-            text = strip_bom(text);
-        }
-        if text.is_empty() {
-            continue;
-        }
-        let (key, weight) = parse_line(text).map_err(failed)?;
+    let mut truncated = 0;
+    let mut add = |key: &str, weight| {
         let sum = statistics.weight().checked_add(weight);
         if sum.is_none_or(|sum| sum > MAX_WEIGHT) {
-            return Err(failed(format!(
-                "the sum of all weights is above {MAX_WEIGHT}"
-            )));
+            return Err(format!("the sum of all weights is above {MAX_WEIGHT}"));
         }
         truncated += u64::from(key.len() > MAX_KEY_LEN);
-        statistics.add(key, weight);
-        lines += 1;
-    }
-    if lines == 0 {
+        statistics.add(key.as_bytes(), weight);
+        Ok(())
+    };
+    let lines = key_list::read(&mut input.open()?, &mut add).context(&name)?;
+    if lines.keys == 0 {
         return Err(CommandError::with_context(&name, "the file has no keys"));
     }
+    if let Some(warning) = lines.warning() {
+        warn(format_args!("{name}: {warning}"));
+    }
     Ok(KeyFileStatistics {
-        lines,
+        lines: lines.keys,
         weight: statistics.weight(),
         truncated,
         keys: KeyDistribution::new(&WeightDistribution::of([&statistics], 1), parts),
     })
-}
-
-/// Splits a line into key and weight.
-fn parse_line(line: &[u8]) -> Result<(&[u8], u64), String> {
-    // Split at the last tab, because a key may itself contain tabs if a weight follows it.
-    let Some(tab) = line.iter().rposition(|byte| *byte == b'\t') else {
-        return Ok((line, 1));
-    };
-    let (key, weight) = line.split_at(tab);
-    let weight = String::from_utf8_lossy(weight.get(1..).unwrap_or_default());
-    match weight.parse() {
-        Ok(weight) => Ok((key, weight)),
-        Err(_) => Err(format!(
-            "`{}` is not a weight: expected an integer after the tab",
-            weight.chars().take(40).collect::<String>()
-        )),
-    }
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ use leasehold_embed::http_client::{
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{ClusterTime, as_millis};
+use leasehold_format::quoting::limit_to_one_entry;
 use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
@@ -46,11 +47,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::abort::Temporaries;
 use crate::args::read_token;
 use crate::args::shell::{DEFAULT_DATA, data_flag};
 use crate::args::store::EtcdSource;
 use crate::args::tls::{TlsFileArgs, TransportArgs, server_url};
-use crate::live::remove_on_signal;
 use crate::output::{CommandError, Context, warn};
 use crate::owner_token;
 
@@ -368,11 +369,9 @@ pub(crate) fn open_directory(
         ..SledOptions::default()
     };
     let name = data.display();
-    let opened = SledStore::open_to_read(store_path(data), options, |copy| {
-        // The store is read from a temporary copy, which a signal should remove. If the handler
-        // can't be installed, the command still works, so the error is ignored.
-        let _ = remove_on_signal(copy, None);
-    });
+    let register = |mut temporaries: Temporaries, copy: &Path| temporaries.add(copy, None);
+    let opened =
+        SledStore::open_to_read_guarded(store_path(data), options, Temporaries::lock, register);
     if opened.is_err() {
         ensure_restored(data)?;
     }
@@ -503,7 +502,7 @@ struct NamedNode {
 }
 
 impl Client {
-    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. Without `token_file`, the
+    /// `url` is a [`ServerUrl`], which has `https` if `tls` is enabled. Without `token_file`, the
     /// client sends the token that a driver at this address has created for this user, if any.
     pub(crate) fn new(
         url: &str,
@@ -514,6 +513,7 @@ impl Client {
         let mut server = server_url(url, tls)?;
         let mut sent_token = token.clone();
         if token.is_none()
+            && !server.has_path()
             && let Some(address) = server.socket_address()
             && let Some(found) = owner_token::find(address)
         {
@@ -610,7 +610,8 @@ impl Client {
         parse(&body).map_err(|error| {
             failed(&format!(
                 "this is not `leasehold run` or `leasehold driver` of this release: check that the URL is not \
-                 that of a node ({path}: {error})"
+                 that of a node ({path}: {})",
+                limit_to_one_entry(&error.to_string())
             ))
         })
     }
@@ -656,7 +657,8 @@ impl Client {
     }
 
     fn outcome_unknown(&self, reason: &dyn Display) -> CommandError {
-        CommandError::with_context(self.url(), AdminError::outcome_unknown(&reason.to_string()))
+        let reason = limit_to_one_entry(&reason.to_string());
+        CommandError::with_context(self.url(), AdminError::outcome_unknown(&reason))
     }
 
     /// Reads a whole response.

@@ -12,6 +12,7 @@ use hyper::Method;
 use leasehold_daemon::server::api;
 use leasehold_daemon::status::{NodeState, NodeStatus};
 use leasehold_embed::clock::monotonic;
+use leasehold_format::duration;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::catalog::members::{MemberState, list_groups};
@@ -19,7 +20,7 @@ use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 
 use crate::args::parse_name;
-use crate::live::{self, progress_bar};
+use crate::live::progress_bar;
 use crate::output::{
     CommandError, StatusLineGuard, Table, count, counted, decimal, escape_control, print_message,
     print_with, write_json,
@@ -100,9 +101,10 @@ struct Change {
         long,
         value_name = "TIME",
         default_value = "5m",
-        conflicts_with = "no_wait"
+        conflicts_with = "no_wait",
+        value_parser = duration::parse
     )]
-    timeout: humantime::Duration,
+    timeout: Duration,
 }
 
 impl Nodes {
@@ -143,7 +145,6 @@ impl Nodes {
 
 impl Change {
     fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
-        live::abort_on_signal()?;
         let name = percent_encode(&self.name);
         let (method, path) = match command {
             NodeCommand::Drain | NodeCommand::Resume => {
@@ -219,10 +220,10 @@ impl Change {
                     }
                 }
                 Progress::Failed(text) => return Err(CommandError::Failed(text)),
-                Progress::Waiting(text) if started.elapsed() >= *self.timeout => {
+                Progress::Waiting(text) if started.elapsed() >= self.timeout => {
                     return Err(CommandError::Failed(format!(
                         "not complete after {}: {text}. The change continues; `leasehold nodes` shows it",
-                        self.timeout
+                        humantime::format_duration(self.timeout)
                     )));
                 }
                 Progress::Waiting(text) => {

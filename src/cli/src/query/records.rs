@@ -12,6 +12,7 @@ use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
 use leasehold_text::json_lines;
 
+use crate::input::read_line;
 use crate::output::{CommandError, Context, print_with, warn};
 use crate::query::{Client, Source, open_data, read_error};
 
@@ -78,7 +79,7 @@ pub(crate) fn print_leases(
         lines.consume(part.len());
         // Extend the part to the end of its line. Output to a terminal is escaped, which only works
         // on whole UTF-8 characters.
-        lines.read_until(b'\n', &mut part).context(client.url())?;
+        read_line(&mut lines, &mut part).context(client.url())?;
         print_with(|out| out.write_all(&part))?;
     }
 }

@@ -5,21 +5,20 @@
 //!   give the role.
 //! * A server without credentials listens on a loopback address only. For a simulation, each client
 //!   is an administrator. A driver or a node gives the role `node` to its own user, and shows only
-//!   its health and its metrics to other users.
+//!   its health and its metrics to other users. The client of a proxy is never its own user.
 //! * Pages of other origins can't call routes that need more than a reader: a browser sends its
 //!   certificate for them too.
-//! * A server that only this machine can reach accepts `localhost` and IP addresses as host.
-//!   Otherwise a web page could read it through a DNS name that resolves to 127.0.0.1 (DNS
-//!   rebinding).
+//! * A server without credentials accepts only `localhost` and IP addresses as host. Otherwise a
+//!   web page could use it through a DNS name that resolves to 127.0.0.1 (DNS rebinding). A server
+//!   with credentials accepts any host, because such a page has no token.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::header::{AUTHORIZATION, HOST};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use leasehold_embed::bearer::{BearerToken, BearerTokens};
@@ -33,6 +32,7 @@ use tokio_stream::{Stream, StreamExt};
 use tracing::{Instrument, Span, debug, field, info, info_span};
 
 use crate::server::extract::{ApiError, PeerAddress};
+use crate::server::origin::{is_forwarded, is_local, is_same_origin};
 use crate::server::peer_user::PeerUser;
 use crate::server::roles::AccessRole;
 
@@ -59,8 +59,6 @@ pub struct Access {
     pub is_real: bool,
     /// Node processes may connect.
     pub allow_nodes: bool,
-    /// The server listens on a loopback address only.
-    pub local_only: bool,
     /// The id in the instance file of this process. A request that names another id is refused.
     pub instance_id: Option<String>,
 }
@@ -87,10 +85,15 @@ struct Credentials {
 
 impl Credentials {
     fn of(request: &Request) -> Self {
+        let user = if is_forwarded(request) {
+            PeerUser::BehindProxy
+        } else {
+            request.extensions().get().copied().unwrap_or_default()
+        };
         Self {
             token: bearer_token(request.headers()).map(str::to_owned),
             certificate: request.extensions().get().cloned(),
-            user: request.extensions().get().copied().unwrap_or_default(),
+            user,
         }
     }
 }
@@ -249,11 +252,20 @@ impl Access {
             ));
         }
         let forbidden = |detail: &str| Err(ApiError::new(StatusCode::FORBIDDEN, detail));
-        if self.local_only && !headers.get(HOST).is_none_or(is_local) {
-            return forbidden("the host must be localhost or an IP address");
+        let may_have_any_name = self.has_credentials();
+        if !may_have_any_name && !headers.get(HOST).is_none_or(is_local) {
+            return forbidden(
+                "the host must be localhost or an IP address: to use another name, as behind a \
+                 proxy, give the server token files",
+            );
         }
-        if required > AccessRole::Reader && !is_same_origin(headers) {
-            return forbidden("pages of other origins cannot change the cluster");
+        if required > AccessRole::Reader && !is_same_origin(headers, may_have_any_name) {
+            return forbidden(if may_have_any_name {
+                "pages of other origins cannot change the cluster"
+            } else {
+                "pages of other origins cannot change the cluster. If this page is the dashboard \
+                 behind a proxy, give the server token files"
+            });
         }
         if role >= required {
             return Ok(());
@@ -283,6 +295,10 @@ impl Access {
             let problem = match user {
                 PeerUser::Same => "this server has no token files, so send no token",
                 PeerUser::Other => "this server only admits its own user, so run as that user",
+                PeerUser::BehindProxy => {
+                    "this server can't tell the user of a request that comes through a proxy or \
+                     uses HTTP/1.0"
+                }
                 PeerUser::Unknown => "this server can't tell which user has connected",
             };
             return format!("{problem}. With {flag} on the server, {SEND} a token of that file");
@@ -381,37 +397,6 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme
         .eq_ignore_ascii_case("bearer")
         .then_some(token.trim())
-}
-
-/// Whether a request comes from a page of this server, or not from a web page.
-fn is_same_origin(headers: &HeaderMap) -> bool {
-    let Some(origin) = headers.get(ORIGIN) else {
-        // A browser sends no `Origin` for links and images, but `Sec-Fetch-Site` still says where
-        // they come from. Other clients send neither header.
-        return headers
-            .get("sec-fetch-site")
-            .is_none_or(|site| site == "same-origin" || site == "none");
-    };
-    let host = headers.get(HOST).map(HeaderValue::as_bytes);
-    let origin = origin.as_bytes();
-    let origin = origin
-        .strip_prefix(b"http://")
-        .or_else(|| origin.strip_prefix(b"https://"));
-    origin.is_some() && origin == host
-}
-
-fn is_local(host: &HeaderValue) -> bool {
-    let Ok(host) = host.to_str() else {
-        return false;
-    };
-    if let Some(rest) = host.strip_prefix('[') {
-        let address = rest.split_once(']').map(|(address, _)| address.parse());
-        return matches!(address, Some(Ok(IpAddr::V6(_))));
-    }
-    let name = host.split_once(':').map_or(host, |(name, _)| name);
-    name.parse::<IpAddr>().is_ok()
-        || name.eq_ignore_ascii_case("localhost")
-        || name.to_ascii_lowercase().ends_with(".localhost")
 }
 
 #[cfg(test)]
@@ -578,25 +563,6 @@ mod tests {
             assert_eq!(allowed(&open, "POST", path, &headers), passes, "{origin}");
             assert!(allowed(&open, "GET", "/v1/status", &headers));
             assert_eq!(allowed(&open, "GET", CONNECT_PATH, &headers), passes);
-        }
-    }
-
-    #[test]
-    fn only_localhost_and_ip_addresses_are_local() {
-        for (host, local) in [
-            ("localhost", true),
-            ("LocalHost:7117", true),
-            ("a.localhost:1", true),
-            ("127.0.0.1:7117", true),
-            ("[::1]:7117", true),
-            ("example.org", false),
-            ("localhost.example.org:80", false),
-            ("127.0.0.1.example.org", false),
-            ("[evil]", false),
-            ("[::1", false),
-            ("", false),
-        ] {
-            assert_eq!(is_local(&HeaderValue::from_static(host)), local, "{host}");
         }
     }
 }

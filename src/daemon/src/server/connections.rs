@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::future::pending;
 use std::io;
 use std::net::IpAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -48,8 +48,15 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Closes a connection whose client reads nothing for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Buffer of a connection in each direction, bytes. Limits the head of a request.
-const MAX_BUFFER: usize = 64 * 1024;
+/// Maximum size of the request line and the headers of a request together, bytes. hyper also
+/// refuses more than 100 headers.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
+
+/// Buffer of a connection in each direction, bytes. It must hold the head of a request.
+const MAX_BUFFER: usize = MAX_HEAD_BYTES;
+
+/// Time for which the rest of a refused request is read and dropped.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of unsent bytes in the kernel's send buffer of a connection. The default is
 /// megabytes, which the server would fill for clients that never read.
@@ -95,6 +102,7 @@ async fn accept_connections(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
+        .max_header_size(MAX_HEAD_BYTES)
         .max_buf_size(MAX_BUFFER);
     loop {
         let (stream, peer) = tokio::select! {
@@ -134,20 +142,33 @@ async fn accept_connections(
                 router.call(request)
             });
             let connection = http.serve_connection(TokioIo::new(stream), service);
-            let mut connection = pin!(connection.with_upgrades());
+            let mut connection = connection.with_upgrades();
+            let mut serving = Pin::new(&mut connection);
             let result = tokio::select! {
-                result = connection.as_mut() => result,
-                () = replaced => {
+                result = serving.as_mut() => result,
+                () = &mut replaced => {
                     debug!("connection closed: another one needs its slot");
                     Ok(())
                 }
                 () = signal.wait() => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
+                    serving.as_mut().graceful_shutdown();
+                    serving.await
                 }
             };
             if let Err(error) = result {
                 debug!(%error, "connection failed");
+                // Closing a socket with unread bytes resets the connection, and a client that is
+                // still sending would never see the refusal. See the test
+                // `head_above_its_limit_is_refused`.
+                if error.is_parse_too_large()
+                    && let Some(parts) = connection.into_parts()
+                {
+                    let (mut rest, mut sink) = (parts.io.into_inner(), tokio::io::sink());
+                    tokio::select! {
+                        _ = timeout(DISCARD_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)) => {}
+                        () = replaced => {}
+                    }
+                }
             }
             slot.free();
         });
@@ -304,11 +325,13 @@ impl ConnectionSlot {
 
     /// Gives up the slot before a long response, such as an event stream, so that no new connection
     /// replaces this one. The caller must limit the number of such responses itself. It must also
-    /// add the returned header to the response, which closes the connection afterwards.
+    /// add the returned headers to the response. They close the connection afterwards, and tell
+    /// nginx to pass on each part at once instead of filling its buffer first.
     #[must_use]
-    pub(crate) fn release(&self) -> [(HeaderName, &'static str); 1] {
+    pub(crate) fn release(&self) -> [(HeaderName, &'static str); 2] {
         self.free();
-        [(CONNECTION, "close")]
+        let buffering = HeaderName::from_static("x-accel-buffering");
+        [(CONNECTION, "close"), (buffering, "no")]
     }
 }
 

@@ -13,7 +13,8 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use leasehold_format::bom::strip_bom;
+use leasehold_format::encoding::decode_text;
+use leasehold_format::quoting::limit_message;
 use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metastorage::store::StoreError;
@@ -73,7 +74,7 @@ impl IntoResponse for ApiError {
         let problem = Problem {
             title: self.status.canonical_reason().unwrap_or("Error").to_owned(),
             status: self.status.as_u16(),
-            detail: self.detail,
+            detail: limit_message(&self.detail),
         };
         let content_type = [(CONTENT_TYPE, "application/problem+json")];
         let header: Option<[(HeaderName, &str); 1]> = match self.status {
@@ -216,17 +217,15 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes = Bytes::from_request(request, state).await;
         let bytes = bytes.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
-        let text = match strip_bom(&bytes).trim_ascii() {
+        let invalid = |why: &dyn Display| ApiError::bad_request(format!("request body: {why}"));
+        let text = decode_text(&bytes).map_err(|error| invalid(&error))?;
+        let text = match text.as_bytes().trim_ascii() {
             [] => b"{}",
-            [b'[', ..] => {
-                return Err(ApiError::bad_request(
-                    "request body: expected an object, not an array",
-                ));
-            }
+            [b'[', ..] => return Err(invalid(&"expected an object, not an array")),
             text => text,
         };
         let value = serde_json::from_slice(text).map(Self);
-        value.map_err(|error| ApiError::bad_request(format!("request body: {error}")))
+        value.map_err(|error| invalid(&error))
     }
 }
 

@@ -14,6 +14,7 @@ mod memory;
 pub mod metrics;
 pub mod node;
 mod openapi;
+mod origin;
 mod peer_user;
 mod probes;
 pub(crate) mod roles;

@@ -171,6 +171,10 @@ async fn open_api() -> Json<&'static Value> {
         if let Some(responses) = document["components"]["responses"].as_object_mut() {
             responses.remove("Batch");
         }
+        let paths = document["paths"].to_string();
+        if let Some(parameters) = document["components"]["parameters"].as_object_mut() {
+            parameters.retain(|name, _| paths.contains(&format!("/parameters/{name}\"")));
+        }
         document
     });
     Json(&DOCUMENT)

@@ -16,6 +16,8 @@ pub(crate) enum PeerUser {
     Same,
     /// Another user of this machine.
     Other,
+    /// The request has come through a proxy, so the owner of the connection is not its sender.
+    BehindProxy,
     /// The client has no loopback address, has closed its socket, or the system does not tell.
     #[default]
     Unknown,

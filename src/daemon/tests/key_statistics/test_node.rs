@@ -51,7 +51,6 @@ impl TestNode {
         let handle = NodeHandle::new(Node::new(uptime(), incarnation.clone(), config, 0));
         let access = Access {
             token: token.map(BearerTokens::fixed),
-            local_only: true,
             ..Access::default()
         };
         let service = NodeService {

@@ -12,6 +12,7 @@ use leasehold_format::codec::reader::{Reader, invalid};
 use leasehold_format::codec::{DecodeError, groups};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::quoting::changes_direction;
 
 /// Maximum number of rows of a message. More rows are sent in several messages.
 pub const MAX_ROWS_PER_PACKET: usize = 1 << 16;
@@ -30,13 +31,7 @@ pub const NAME_RULES: &str =
 pub fn is_name(text: &str) -> bool {
     (1..=255).contains(&text.len())
         && text.trim() == text
-        && !text.chars().any(|c| c.is_control() || is_bidi_control(c))
-}
-
-/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's
-/// `Bidi_Control`).
-fn is_bidi_control(c: char) -> bool {
-    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        && !text.chars().any(|c| c.is_control() || changes_direction(c))
 }
 
 #[inline]

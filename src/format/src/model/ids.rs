@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::quoting::escape_control;
+
 /// The name of a node. It stays the same when the node restarts.
 pub type NodeName = Arc<str>;
 
@@ -441,11 +443,15 @@ pub enum IdError {
     PartitionOutOfRange(i64),
 }
 
-/// At most 64 characters of a text, for an error.
-#[inline]
+/// A text for an error to quote: at most its first 64 characters, with control characters escaped.
 #[doc(hidden)]
 pub fn shorten(text: &str) -> String {
-    text.chars().take(64).collect()
+    let mut characters = text.chars();
+    let mut start: String = characters.by_ref().take(64).collect();
+    if characters.next().is_some() {
+        start.push('…');
+    }
+    escape_control(&start, &[]).into_owned()
 }
 
 #[cfg(test)]

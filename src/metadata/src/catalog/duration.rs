@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold_format::duration::{self, InvalidDuration};
+use leasehold_format::model::ids::shorten;
 use leasehold_format::model::time::DurationExt;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
@@ -13,10 +15,14 @@ pub const MAX_DURATION: Duration = Duration::from_secs(10_000 * 86_400);
 
 /// Parses a duration such as `2500ms` or `1m 30s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, SettingError> {
-    humantime::parse_duration(text).map_err(|_| {
-        SettingError(format!(
-            "`{text}` is not a duration: write for example \"2500ms\", \"10m\" or \"30d\""
-        ))
+    duration::parse(text).map_err(|error| {
+        let text = shorten(text);
+        SettingError(match error {
+            InvalidDuration::Malformed => format!(
+                "`{text}` is not a duration: write for example \"2500ms\", \"10m\" or \"30d\""
+            ),
+            InvalidDuration::OutOfRange => format!("`{text}`: {error}"),
+        })
     })
 }
 

@@ -170,9 +170,9 @@ settings! {
         /// `compact` uses the oldest of its variants that can store the batch. A variant can also
         /// be named: `compact-v1-tables-only`, `compact-v1` or `compact-v2`.
         #[serde(with = "format")]
-        format: Format = Format::Compact => key("format", Plain, Cluster);
+        format: Format = Format::Compact => key("format", Name, Cluster);
         /// With full, each batch is stored whole. With delta, most are stored as their changes.
-        layout: Layout = Layout::Full => key("layout", Plain, Cluster);
+        layout: Layout = Layout::Full => key("layout", Name, Cluster);
         /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals
         /// that change nothing else count as one delta.
         snapshot_every: u32 = StorageFormat::default().snapshot_every
@@ -343,7 +343,7 @@ settings! {
         /// number of leases. With load, they get about the same cost of requests. With off, leases
         /// are not balanced.
         by: BalancePolicy = BalancePolicy::default()
-            => key("balance", Plain, Cluster);
+            => key("balance", Name, Cluster);
         /// Maximum number of leases that begin to move per tick, 1 to 10,000.
         max_moves: u32 = 10 => key("balance-max-moves", Number, Cluster).range(1, 10_000);
         /// Leases begin to move when a node's load is more than this percentage above the average.

@@ -25,7 +25,7 @@ settings! {
     pub struct ClusterConfig in "" {
         /// Rules of the simulated driver: leasehold or ignite-3. Each model has its own defaults.
         /// `plan --model ignite-3,leasehold` shows both side by side.
-        model: Model = Model::default() => key("model", Plain, Cluster);
+        model: Model = Model::default() => key("model", Name, Cluster);
         /// Seed of the random numbers.
         seed: u64 = 1 => key("seed", Number, World);
         /// Names of the first nodes. The others are numbered.

@@ -77,7 +77,7 @@ settings! {
     pub struct Exchange in "exchange" {
         /// Compression of packets to other hosts.
         compression: CompressionLevel = BatchingConfig::default().compression
-            => key("exchange-compression", Plain, Process);
+            => key("exchange-compression", Name, Process);
         /// A packet is sent when this number of rows is pending; −1 leaves it to the writer.
         min_rows: i64 = BatchingConfig::default().min_rows => key("exchange-min-rows", Number, Process);
         /// A packet is sent when this number of bytes is pending; −1 leaves it to the writer.

@@ -6,6 +6,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use leasehold_format::duration;
 use leasehold_format::model::time::{
     DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, SignedDuration, as_micros,
 };
@@ -91,7 +92,7 @@ impl Setting {
                 )
             });
         }
-        match humantime::parse_duration(text) {
+        match duration::parse(text) {
             Ok(time) if time <= MAX_TIME && time.micros() > 0 => {
                 Ok(time.micros().next_multiple_of(self.resolution()))
             }

@@ -14,7 +14,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use etcd_client::{Channel, Client, ConnectOptions, Error};
-use leasehold_format::bom::strip_bom;
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{Reason, ReasonKind};
 use tokio::sync::Mutex;
@@ -197,8 +196,7 @@ impl Login {
     /// Reads the password file again, because the password may have changed.
     fn read_password(&self) -> Option<String> {
         let file = self.password_file.as_ref()?;
-        let result = read_small_file(file).and_then(|bytes| {
-            let text = str::from_utf8(strip_bom(&bytes)).map_err(io::Error::other)?;
+        let result = read_small_file(file).and_then(|text| {
             let line = text.lines().next().map(str::to_owned);
             line.ok_or_else(|| io::Error::other("it is empty"))
         });

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_client::{Client, Error};
-use leasehold_format::bom::strip_bom;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
@@ -197,7 +196,7 @@ pub(crate) fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> 
         let cannot_read =
             |kind, why: &str| Reason::new(kind, format!("can't read {}: {why}", path.display()));
         let reason = match read_small_file(path) {
-            Ok(bytes) if !bytes.is_empty() => return Ok(strip_bom(&bytes).to_vec()),
+            Ok(text) if !text.is_empty() => return Ok(text.into_bytes()),
             Ok(_) => cannot_read(ReasonKind::BadOptions, "it is empty"),
             Err(error) => cannot_read(ReasonKind::Io, &error.to_string()).with_source(error),
         };

@@ -143,7 +143,20 @@ impl SledStore {
         options: SledOptions,
         on_create: impl FnOnce(&Path),
     ) -> Result<Self, StoreError> {
-        open::open_to_read(path.as_ref(), options, on_create).and_then(Self::new)
+        Self::open_to_read_guarded(path, options, || (), |(), copy| on_create(copy))
+    }
+
+    /// Like [`open_to_read`](Self::open_to_read), for a caller that may delete the copy from
+    /// another thread. The guard from `lock` is held whenever the directory of the copy may be
+    /// created, so a thread that holds such a guard can delete it for good.
+    #[doc(hidden)]
+    pub fn open_to_read_guarded<G>(
+        path: impl AsRef<Path>,
+        options: SledOptions,
+        lock: impl Fn() -> G,
+        on_create: impl FnOnce(G, &Path),
+    ) -> Result<Self, StoreError> {
+        open::open_to_read(path.as_ref(), options, lock, on_create).and_then(Self::new)
     }
 
     /// Creates a store from a backup, in an empty or new directory. The store continues from the
@@ -157,12 +170,21 @@ impl SledStore {
     pub fn restore(
         path: impl AsRef<Path>,
         options: SledOptions,
+        backup: BackupReader<'_>,
+        on_entry: impl FnMut(&Entry, BackupSummary),
+    ) -> Result<(Self, BackupSummary), RestoreError> {
+        Self::open(path, options)?.load_backup(backup, on_entry)
+    }
+
+    /// The second step of [`restore`](Self::restore), for a store that was just created.
+    #[doc(hidden)]
+    pub fn load_backup(
+        self,
         mut backup: BackupReader<'_>,
         mut on_entry: impl FnMut(&Entry, BackupSummary),
     ) -> Result<(Self, BackupSummary), RestoreError> {
-        let store = Self::open(path, options)?;
-        restore::import(&store.database, &mut backup, &mut on_entry)?;
-        Ok((store, backup.summary()))
+        restore::import(&self.database, &mut backup, &mut on_entry)?;
+        Ok((self, backup.summary()))
     }
 
     /// Starts to fill this store with revisions that were made elsewhere, such as those in a dump

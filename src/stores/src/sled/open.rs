@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use fs2::FileExt;
@@ -14,7 +14,10 @@ use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
 use crate::backup::with_restore_advice;
-use crate::files::{NewDirectories, create_private_directory};
+use crate::files::{
+    NewDirectories, create_private_directory, create_temporary_directory, directory_of,
+    is_part_of_empty_volume, temporary_places,
+};
 use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
@@ -101,9 +104,9 @@ fn open_files(
 
 /// Creates a database in a temporary directory.
 pub(crate) fn create_temporary() -> Result<Database, StoreError> {
-    let parent = std::env::temp_dir();
-    let directory = create_private_directory(&parent, "leasehold-")
-        .map_err(|error| file_error("create a directory in", &parent, error))?;
+    let directory = create_temporary_directory("leasehold-").map_err(|error| {
+        StoreError::Unavailable(Reason::new(ReasonKind::Io, error.to_string()).with_source(error))
+    })?;
     let options = SledOptions::create_if_missing();
     let mut database = open_as_it_is(directory.path(), options, Lifetime::Temporary)?;
     database.temporary_directory = Some(directory);
@@ -112,16 +115,17 @@ pub(crate) fn create_temporary() -> Result<Database, StoreError> {
 
 /// Opens a temporary copy of a database, for reading. sled writes when it opens a database, and
 /// deletes everything after a damaged place. `on_create` is called with the directory of the copy
-/// while it is empty.
-pub(crate) fn open_to_read(
+/// while it is empty. The guard from `lock` is held whenever that directory may be created.
+pub(crate) fn open_to_read<G>(
     path: &Path,
     options: SledOptions,
-    on_create: impl FnOnce(&Path),
+    lock: impl Fn() -> G,
+    on_create: impl FnOnce(G, &Path),
 ) -> Result<Database, StoreError> {
     if !StoreMarker::new(path).exists() {
         return open(path, options);
     }
-    let copy = create_temporary_copy(path, options.lock_timeout, on_create)?;
+    let copy = create_temporary_copy(path, options.lock_timeout, &lock, on_create)?;
     let rename = |reason: Reason| {
         let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
         let message = reason.message().replace(&copy, &original);
@@ -134,6 +138,8 @@ pub(crate) fn open_to_read(
         defer_sync: false,
         ..options
     };
+    // If the copy were deleted now, sled would create its directory again.
+    let _guard = lock();
     // Errors name the original directory instead of the temporary copy, because the original has
     // the same damage and the same format.
     let opened = open_as_it_is(copy.path(), options, Lifetime::Temporary);
@@ -175,7 +181,7 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
         let name = name.to_string_lossy();
         // The store's own files are accepted, because an interrupted creation leaves some of them.
         // See the test `interrupted_creation_is_completed`.
-        if !is_own_name(&name) {
+        if !is_own_name(&name) && !is_part_of_empty_volume(&name) {
             return Err(no_store(&format!(
                 "the directory contains other files, such as `{name}`; choose an empty one"
             )));
@@ -354,12 +360,13 @@ fn check_format(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     }
 }
 
-/// Copies a store to the first directory with enough space: `TMPDIR`, memory, or the store's
-/// parent.
-fn create_temporary_copy(
+/// Copies a store to the first writable directory with enough space: `TMPDIR`, memory, or the
+/// store's parent.
+fn create_temporary_copy<G>(
     path: &Path,
     lock_timeout: Duration,
-    on_create: impl FnOnce(&Path),
+    lock: impl Fn() -> G,
+    on_create: impl FnOnce(G, &Path),
 ) -> Result<TempDir, StoreError> {
     let database = path.join("db");
     let mut waited = Duration::ZERO;
@@ -374,31 +381,30 @@ fn create_temporary_copy(
     };
     let needed = disk_size(path)? + MIN_FREE_BYTES_TO_OPEN;
     let parent = path.parent().unwrap_or(path).to_owned();
-    let candidates = [std::env::temp_dir(), PathBuf::from("/dev/shm"), parent];
-    // Windows also reports free space for a directory that does not exist.
-    let has_space = |directory: &&PathBuf| {
-        directory.is_dir() && free_space(directory).is_ok_and(|free| free >= needed)
-    };
-    let Some(parent) = candidates.iter().find(has_space) else {
+    let guard = lock();
+    let copy = temporary_places()
+        .chain([parent])
+        .filter(|place| free_space(place).is_ok_and(|free| free >= needed))
+        .find_map(|place| create_private_directory(&place, "leasehold-copy-").ok());
+    let Some(copy) = copy else {
         return Err(StoreError::Full(Reason::new(
             ReasonKind::Space,
             format!(
-                "reading {} needs a temporary copy: set TMPDIR to a directory on a disk with {} MB free",
+                "reading {} needs a temporary copy: set TMPDIR to a writable directory with {} MB free",
                 path.display(),
                 needed.div_ceil(1_000_000)
             ),
         )));
     };
-    let create = || {
-        let copy = create_private_directory(parent, "leasehold-copy-")?;
-        on_create(copy.path());
+    on_create(guard, copy.path());
+    let fill = || {
         check_regular(&database, &locked.metadata()?)?;
         // On Windows, a locked file can be read only through the handle that has the lock.
         io::copy(&mut &locked, &mut File::create_new(copy.path().join("db"))?)?;
-        copy_files_except_db(path, copy.path())?;
-        Ok(copy)
+        copy_files_except_db(path, copy.path())
     };
-    create().map_err(|error| file_error("copy the store to", parent, error))
+    fill().map_err(|error| file_error("copy the store to", directory_of(copy.path()), error))?;
+    Ok(copy)
 }
 
 fn copy_files_except_db(from: &Path, to: &Path) -> io::Result<()> {

@@ -55,7 +55,9 @@ use crate::formats::compare::times::{
 use crate::formats::compare::unused::Unused;
 use crate::input::check_doubt;
 use crate::live::progress_bar;
-use crate::output::{CommandError, StatusLineGuard, print, print_json, print_message, warn};
+use crate::output::{
+    CommandError, StatusLineGuard, print, print_json, print_message, warn, wrapped_text,
+};
 use crate::output_file;
 
 /// Benchmark size and speed of the formats (alias: bench)
@@ -68,10 +70,11 @@ use crate::output_file;
 /// The defaults below are those of reference. One of --leases, --nodes, --partitions and --age can
 /// have a list of values, and each value gives a batch.
 ///
-/// A CSV file needs the columns table,partition,holder, and can have start and expiration. Write a
-/// time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. Leases without a start
-/// get their age from --age. docs/BENCHMARKS.md has the details, and explains how the times are
-/// measured. For the bytes that a cluster stores in a day, use `leasehold plan`.
+/// FILE can be a CSV with the columns table,partition,holder, and optionally start and expiration.
+/// It can also be what CockroachDB, TiDB, Elasticsearch, kubectl or Kafka print about their ranges,
+/// shards or leases. Leases without a start get their age from --age. docs/COMPARE.md has the
+/// details, and explains how the times are measured. For the bytes that a cluster stores in a day,
+/// use `leasehold plan`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        25,000 generated leases
@@ -189,10 +192,9 @@ impl Compare {
             return self.sweep(given, &points, differences);
         }
         let (subject, basis) = self.load_subject(given, None)?;
-        // Say on standard error that the start times of some leases are assumed. The other text
-        // reports say that in their title.
-        if subject.assumed_starts().is_some() && (self.exchange || !self.is_text()) {
-            print_message(subject.assumed_starts_text().trim_end());
+        // The other text reports say in their title how a listing was read.
+        if self.exchange || !self.is_text() {
+            print_listing_notes(&subject);
         }
         let leases = subject.batch().len();
         if let Some(changed) = self.changed
@@ -396,8 +398,8 @@ impl Compare {
         }
         drop(status_line);
         if self.csv {
-            for note in results.age_note.iter().chain(&results.gaps_note) {
-                print_message(note);
+            for note in results.listing_notes.iter().chain(&results.gaps_note) {
+                print_message(&wrapped_text(note));
             }
         }
 
@@ -489,6 +491,7 @@ impl Compare {
             json["batch"] = json!(subject.name());
             json["gaps"] = json!(subject.gaps());
             json["assumed_starts"] = json!(subject.assumed_starts());
+            json["listing"] = json!(subject.listing());
             return print_json(&json);
         }
         let gaps = subject.gaps_text();
@@ -511,6 +514,7 @@ impl Compare {
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
             json["assumed_starts"] = json!(subject.assumed_starts());
+            json["listing"] = json!(subject.listing());
             json["after_a_month"] = json!(subject.aged());
             json["is_fitted_to_ticket"] = json!(subject.is_reference());
             json["ticket"] = json!(subject.is_reference().then_some(TICKET));
@@ -588,5 +592,13 @@ fn overview_text(subject: &Subject, times: &CodecTimes) -> String {
         overview.text_with(&ticket::text(times))
     } else {
         overview.text()
+    }
+}
+
+/// Says on standard error how a listing was read, and which of its times are assumed.
+fn print_listing_notes(subject: &Subject) {
+    let text = subject.listing_text();
+    if !text.is_empty() {
+        print_message(text.trim_end());
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn to_html(results: &Results) -> String {
     };
     lines.extend(results.describe_best());
     if results.batches.len() > 1 {
-        lines.extend(results.age_note.clone());
+        lines.extend(results.listing_notes.iter().cloned());
     }
     lines.extend(results.notes());
     let list_row = LeaseList::Borrowed.codec_name(Format::Compact);

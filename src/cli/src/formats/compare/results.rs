@@ -2,6 +2,7 @@
 //! text, CSV and JSON.
 
 use leasehold_compare::codec::{CodecResult, CodecTimes};
+use leasehold_compare::listing::ListingSummary;
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::subject::{AssumedStarts, Subject};
@@ -25,8 +26,9 @@ pub(super) struct Results {
     pub description: String,
     /// A sentence on the partitions without a lease, if there are any.
     pub gaps_note: Option<String>,
-    /// A sentence on the leases whose start is assumed, if there are any.
-    pub age_note: Option<String>,
+    /// Sentences on how a listing was read, and on the leases whose start is assumed.
+    pub listing_notes: Vec<String>,
+    listing: Option<ListingSummary>,
     /// The measured batches, in ascending order of the value in which they differ.
     pub batches: Vec<MeasuredBatch>,
 }
@@ -73,7 +75,13 @@ impl Results {
                 format!("The figures include gaps of {partitions} without a lease.")
             }
         });
-        self.age_note = subject.assumed_starts().map(AssumedStarts::note);
+        self.listing = subject.listing().cloned();
+        self.listing_notes = subject
+            .listing()
+            .map(ListingSummary::notes)
+            .unwrap_or_default();
+        self.listing_notes
+            .extend(subject.assumed_starts().map(AssumedStarts::note));
         self.batches.push(MeasuredBatch {
             point: point.unwrap_or(Point::Leases(subject.batch().len() as u32)),
             overview: Overview::new(subject, times),
@@ -157,7 +165,7 @@ impl Results {
             let percentiles = percentiles_text(rounds, "format", &measurements(&overview.times));
             text += &format!("{}:\n{}{percentiles}\n", batch.describe(), overview.table());
         }
-        let notes = self.age_note.iter().cloned().chain(self.notes());
+        let notes = self.listing_notes.iter().cloned().chain(self.notes());
         for sentence in notes.chain(self.describe_best()) {
             text += &paragraph(&sentence);
         }
@@ -223,7 +231,7 @@ impl Results {
                 results.push(json);
             }
         }
-        json!({"batch": self.name, "description": self.description, "results": results})
+        json!({"batch": self.name, "description": self.description, "listing": self.listing, "results": results})
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_compare::generator::Generator;
-use leasehold_compare::subject::{MAX_LEASES, REFERENCE, Subject, SubjectError};
+use leasehold_compare::lease_file::MAX_FILE_BYTES;
+use leasehold_compare::subject::{REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
@@ -16,6 +17,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
+use leasehold_text::json_lines::MAX_LEASES;
 use serde_json::Value;
 
 use crate::args::leases::parse_count;
@@ -26,8 +28,8 @@ use crate::basis::Basis;
 use crate::formats::compare::generator::Variation;
 use crate::formats::compare::sweep::{self, Point};
 use crate::formats::compare::unused::Unused;
-use crate::input::{Input, refuse_delta_or_backup};
-use crate::live;
+use crate::input::Input;
+use crate::lease_input::ColumnArgs;
 use crate::output::{CommandError, Context, warn};
 use crate::query::{Client, Source, open_data};
 
@@ -42,10 +44,12 @@ const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 /// Selects a batch.
 #[derive(Debug, Args)]
 pub(super) struct SubjectArgs {
-    /// A stored batch, the output of `leasehold decode`, a CSV, or a data directory. `-` is
-    /// standard input
+    /// A stored batch, the output of `leasehold decode`, a CSV, the listing of another database,
+    /// or a data directory. `-` is standard input
     #[arg(value_name = "FILE|DIR", conflicts_with = "workload")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    columns: ColumnArgs,
     /// Measure the latest leases in this data directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "workload"])]
     data: Option<PathBuf>,
@@ -65,7 +69,7 @@ pub(super) struct SubjectArgs {
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
-    /// Age of the oldest generated leases, or of those without a start in a CSV. A list gives a
+    /// Age of the oldest generated leases, or of those without a start in a file. A list gives a
     /// batch for each age [default: 5s]
     #[arg(long, hide_short_help = true, value_name = "DURATION,…", value_delimiter = ',',
           value_parser = parse_age)]
@@ -122,7 +126,9 @@ impl SubjectArgs {
             && self.directory().is_none()
             && why_no_batch.is_none()
         {
-            self.file_leases = Some(read_file(&Input::new(file.clone()))?);
+            self.file_leases = Some(read_file(&Input::new(file.clone()), &self.columns)?);
+        } else {
+            self.columns.warn_if_given();
         }
         let file_needs_age = self
             .file_leases
@@ -279,7 +285,6 @@ impl SubjectArgs {
                 )
             }
         };
-        live::abort_on_signal()?;
         // Normalize the batch. If it was built from deltas, its dictionary can still list nodes
         // without a lease, which would add to the measured size.
         Ok(Some((Subject::new(&name, batch.normalized())?, basis)))
@@ -293,7 +298,7 @@ fn parse_leases(text: &str) -> Result<u32, String> {
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {
-    let age = humantime::parse_duration(text).map_err(|error| describe_source(&error))?;
+    let age = leasehold_format::duration::parse(text).map_err(|error| describe_source(&error))?;
     if age > MAX_AGE {
         return Err("the age must be at most 50 years".to_owned());
     }
@@ -302,17 +307,16 @@ fn parse_age(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(age.millis()))
 }
 
-fn read_file(input: &Input) -> Result<Subject, CommandError> {
+fn read_file(input: &Input, columns: &ColumnArgs) -> Result<Subject, CommandError> {
     let name = input.name();
     if name.starts_with("http://") || name.starts_with("https://") {
         return Err(CommandError::Usage(format!(
             "{name} is not a file: to measure a running cluster, use --url"
         )));
     }
-    let bytes = input.read()?;
-    refuse_delta_or_backup(&name, &bytes)?;
-    let subject = Subject::parse(&name, &bytes)?;
-    if let Some(warning) = subject.warning() {
+    let file = columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)?;
+    let subject = Subject::from_file(&name, file)?;
+    for warning in subject.warnings() {
         warn(warning);
     }
     Ok(subject)

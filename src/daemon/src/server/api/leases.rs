@@ -13,6 +13,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{Lease, LeaseState};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::tracker::{Primary, primary, route};
+use leasehold_metadata::catalog::duration;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::{self, ReadError, StoredState};
 use leasehold_metastorage::store::{Metastorage, Revision};
@@ -267,9 +268,9 @@ pub(crate) struct PrimaryParameters {
     /// Cluster time, milliseconds since the Unix epoch. Default: now.
     at: Option<u64>,
     /// Waits up to this long, at most 30 s, for a primary whose node is up.
-    #[serde(default, deserialize_with = "optional_text::deserialize")]
+    #[serde(default, deserialize_with = "duration::optional_text::deserialize")]
     #[schemars(with = "String", extend("pattern" = "^[0-9]{1,9}(ms|s|m|h)$", "examples" = ["5s", "500ms"]))]
-    wait: Option<humantime::Duration>,
+    wait: Option<Duration>,
 }
 
 /// `GET /v1/primary/{kind}/{object}/{partition}`. With `wait`, waits for a primary whose node is
@@ -279,7 +280,7 @@ pub(crate) async fn get_primary(
     IdPath(group): IdPath<GroupId>,
     Query(parameters): Query<PrimaryParameters>,
 ) -> Result<Json<PrimaryLease>, ApiError> {
-    let wait = parameters.wait.map_or(Duration::ZERO, Into::into);
+    let wait = parameters.wait.unwrap_or_default();
     let now = app.view.status().cluster_time();
     let at = parameters
         .at

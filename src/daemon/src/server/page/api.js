@@ -3,7 +3,8 @@
 
 import { askForToken } from './token.js';
 
-const STORAGE_KEY = 'leasehold-token';
+// A proxy can show several servers under different paths of one origin, and each has its own token.
+const STORAGE_KEY = `leasehold-token:${location.pathname}`;
 
 // The link that a driver creates for its user has the token in the fragment, which a browser sends neither to the server nor
 // in a Referer. Take it out of the address bar and the tab's history before the first request.
@@ -45,7 +46,8 @@ export function rethrowOwnError(error) {
 export async function request(path, options = {}) {
   for (;;) {
     const token = sessionStorage.getItem(STORAGE_KEY);
-    const headers = token ? { ...options.headers, authorization: `Bearer ${token}` } : options.headers;
+    // Behind a proxy without TLS, the server can recognise its own page only by `leasehold-page`.
+    const headers = { ...options.headers, 'leasehold-page': 'dashboard', ...(token && { authorization: `Bearer ${token}` }) };
     const response = await fetch(path, { ...options, headers }).catch(throwNoResponse);
     if (response.status === 401) {
       // Another request may have stored a new token meanwhile.

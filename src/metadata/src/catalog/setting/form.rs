@@ -15,6 +15,8 @@ const NEVER: &str = "never";
 pub enum Form {
     /// The value is written exactly as its field is serialized.
     Plain,
+    /// One of a fixed set of names, in any letter case.
+    Name,
     /// A number, also in quotes.
     Number,
     /// `4MiB`, or a number of bytes.
@@ -37,14 +39,15 @@ impl Form {
         let text = &to_text(value);
         let number = text.parse().map(Value::Number);
         Ok(match self {
-            Self::Plain => vec![value.clone()],
+            Self::Name if value.is_string() => vec![text.to_lowercase().into()],
+            Self::Plain | Self::Name => vec![value.clone()],
             Self::Number => {
                 vec![number.map_err(|_| SettingError(format!("`{text}` is not a number")))?]
             }
             Self::Size => vec![number.or_else(|_| parse_bytes(text).map(Value::from))?],
             Self::Time => vec![duration_text(parse_duration(text)?).into()],
             Self::Millis => vec![parse_millis(text)?.millis().into()],
-            Self::MillisOrNever if text == NEVER => vec![Value::Null],
+            Self::MillisOrNever if text.eq_ignore_ascii_case(NEVER) => vec![Value::Null],
             Self::MillisOrNever => vec![
                 parse_millis(text)
                     .map_err(|why| SettingError(format!("{why}. You can also write `{NEVER}`")))?
@@ -79,7 +82,7 @@ impl Form {
             Some(duration_text(Duration::from_micros(micros)))
         };
         let text = match self {
-            Self::Plain | Self::Number | Self::Size => return Some(first.clone()),
+            Self::Plain | Self::Name | Self::Number | Self::Size => return Some(first.clone()),
             Self::Time => duration_text(parse_duration(first.as_str()?).ok()?),
             Self::Millis | Self::MillisOrNever => {
                 duration_text(Duration::from_millis(first.as_u64()?))

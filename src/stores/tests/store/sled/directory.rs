@@ -147,3 +147,32 @@ fn store_opens_after_sled_was_killed_during_creation_or_snapshot() {
         );
     }
 }
+
+/// Another thread that takes the lock can delete the copy. sled must not open it at that time.
+#[cfg(unix)]
+#[test]
+fn guard_of_a_temporary_copy_is_held_until_sled_has_opened_it() {
+    use std::cell::{Cell, OnceCell};
+    use std::path::{Path, PathBuf};
+
+    /// Counts the guards that end after the copy was opened, which unlinks its file `db`.
+    struct Guard<'a>(&'a OnceCell<PathBuf>, &'a Cell<u32>);
+
+    impl Drop for Guard<'_> {
+        fn drop(&mut self) {
+            let Self(copy, ended_after_open) = self;
+            let has = |name| copy.get().unwrap().join(name).exists();
+            if has("conf") && !has("db") {
+                ended_after_open.set(ended_after_open.get() + 1);
+            }
+        }
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()));
+    let (copy, ended_after_open) = (OnceCell::new(), Cell::new(0));
+    let lock = || Guard(&copy, &ended_after_open);
+    let on_create = |_guard, path: &Path| copy.set(path.to_owned()).unwrap();
+    SledStore::open_to_read_guarded(directory.path(), options(), lock, on_create).unwrap();
+    assert_eq!(ended_after_open.get(), 1);
+}

@@ -1,0 +1,299 @@
+//! Cuts a line of a listing into its fields.
+
+use std::ops::Range;
+
+use csv_core::{ReadRecordResult, ReaderBuilder};
+
+use crate::listing::columns::is_same_name;
+
+/// The characters that can separate fields. The first one wins if several fit equally well.
+pub(super) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+
+/// The way in which a line is divided into fields.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Layout {
+    /// A CSV, or a table that an SQL shell has drawn with `|`.
+    Delimited {
+        delimiter: u8,
+        /// Where the header has its delimiters, in characters.
+        positions: Vec<usize>,
+    },
+    /// Each value stands below the name of its column.
+    Aligned {
+        /// Where the header has its names, in characters.
+        names: Vec<Range<usize>>,
+        is_padded: bool,
+    },
+    /// There is no header, and each value follows a label, as in `Partition: 0`.
+    Labelled { labels: Vec<String> },
+}
+
+impl Layout {
+    /// The layouts that a listing with this header can have.
+    pub(super) fn candidates(header: &str) -> impl Iterator<Item = Self> {
+        let labels: Vec<_> = labelled_values(header)
+            .map(|(label, _)| label.to_owned())
+            .collect();
+        let labelled = (!labels.is_empty()).then_some(Self::Labelled { labels });
+        let delimited = DELIMITERS.into_iter().filter_map(|delimiter| {
+            let chars = header.chars().enumerate();
+            let delimiters = chars.filter(|(_, c)| *c == char::from(delimiter));
+            let positions: Vec<_> = delimiters.map(|(position, _)| position).collect();
+            (!positions.is_empty()).then_some(Self::Delimited {
+                delimiter,
+                positions,
+            })
+        });
+        // The words of a sentence, or of a row with a delimiter, can be names by chance.
+        let has_delimiter = header.bytes().any(|byte| DELIMITERS.contains(&byte));
+        let aligned = (!has_delimiter && !header.contains(": ")).then(|| Self::Aligned {
+            names: words(header).map(|word| word.chars).collect(),
+            is_padded: is_padded(header),
+        });
+        delimited.chain(labelled).chain(aligned)
+    }
+
+    /// The delimiter, if the layout has one.
+    pub(super) fn delimiters(&self) -> &[u8] {
+        match self {
+            Self::Delimited { delimiter, .. } => std::slice::from_ref(delimiter),
+            Self::Aligned { .. } | Self::Labelled { .. } => &[],
+        }
+    }
+}
+
+/// Why a line has no field for each column.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CutError {
+    UnclosedQuote,
+    /// The line looks like a row, but its values are not below the names of the header.
+    Misaligned,
+    /// The line is running text.
+    Sentence,
+}
+
+/// The fields of one line at a time. The buffers are used again for the next line.
+pub(super) struct Fields {
+    text: String,
+    ranges: Vec<Range<usize>>,
+    /// A parser for each of the [`DELIMITERS`]. Building one takes far longer than parsing a line.
+    parsers: [csv_core::Reader; DELIMITERS.len()],
+    unquoted: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl Fields {
+    pub(super) fn new() -> Self {
+        Self {
+            text: String::new(),
+            ranges: Vec::new(),
+            parsers: DELIMITERS.map(|delimiter| ReaderBuilder::new().delimiter(delimiter).build()),
+            unquoted: Vec::new(),
+            ends: Vec::new(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// A field without the spaces around it. It is empty if the line has no such field.
+    pub(super) fn get(&self, index: usize) -> &str {
+        let range = self.ranges.get(index).cloned().unwrap_or_default();
+        self.text.get(range).unwrap_or_default().trim()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+        (0..self.len()).map(|index| self.get(index))
+    }
+
+    /// The names of the columns, if `header` is the line from which `layout` was made.
+    pub(super) fn names(&mut self, header: &str, layout: &Layout) -> Vec<String> {
+        match layout {
+            Layout::Labelled { labels } => labels.clone(),
+            _ if self.cut(header, layout).is_ok() => self.iter().map(str::to_owned).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Replaces the fields by those of `line`. With a delimiter, there can be any number of them.
+    pub(super) fn cut(&mut self, line: &str, layout: &Layout) -> Result<(), CutError> {
+        self.text.clear();
+        self.ranges.clear();
+        match layout {
+            Layout::Delimited {
+                delimiter,
+                positions,
+            } => {
+                self.cut_delimited(line, *delimiter)?;
+                // An SQL shell does not quote a value that contains a `|`.
+                if *delimiter == b'|' && self.len() > positions.len() + 1 {
+                    self.cut_at_bars(line, positions);
+                }
+                Ok(())
+            }
+            Layout::Aligned { names, is_padded } => self.cut_aligned(line, names, *is_padded),
+            Layout::Labelled { labels } => {
+                self.cut_labelled(line, labels);
+                Ok(())
+            }
+        }
+    }
+
+    fn cut_delimited(&mut self, line: &str, delimiter: u8) -> Result<(), CutError> {
+        let index = DELIMITERS.iter().position(|known| *known == delimiter);
+        let parser = &mut self.parsers[index.unwrap_or_default()];
+        if self.unquoted.len() <= line.len() {
+            self.unquoted.resize(line.len() + 1, 0);
+            self.ends.resize(line.len() + 1, 0);
+        }
+        parser.reset();
+        let (mut bytes, mut fields) = (0, 0);
+        let mut result = ReadRecordResult::InputEmpty;
+        for part in [line, "\n"] {
+            if result != ReadRecordResult::InputEmpty {
+                return Err(CutError::UnclosedQuote);
+            }
+            let (output, ends) = (&mut self.unquoted[bytes..], &mut self.ends[fields..]);
+            let (new_result, _, new_bytes, new_fields) =
+                parser.read_record(part.as_bytes(), output, ends);
+            result = new_result;
+            bytes += new_bytes;
+            fields += new_fields;
+        }
+        if result != ReadRecordResult::Record {
+            return Err(CutError::UnclosedQuote);
+        }
+        // The parser removes only ASCII characters, so the text is still UTF-8.
+        self.text
+            .push_str(str::from_utf8(&self.unquoted[..bytes]).unwrap_or_default());
+        let mut start = 0;
+        for end in &self.ends[..fields] {
+            self.ranges.push(start..*end);
+            start = *end;
+        }
+        Ok(())
+    }
+
+    /// Does nothing unless the line has a `|` at each of the `positions`.
+    fn cut_at_bars(&mut self, line: &str, positions: &[usize]) {
+        let mut ranges = Vec::new();
+        let mut start = 0;
+        for (position, (offset, c)) in line.char_indices().enumerate() {
+            if c == '|' && positions.get(ranges.len()) == Some(&position) {
+                ranges.push(start..offset);
+                start = offset + 1;
+            }
+        }
+        if ranges.len() == positions.len() {
+            ranges.push(start..line.len());
+            self.ranges = ranges;
+            line.clone_into(&mut self.text);
+        }
+    }
+
+    fn cut_aligned(
+        &mut self,
+        line: &str,
+        names: &[Range<usize>],
+        is_header_padded: bool,
+    ) -> Result<(), CutError> {
+        self.text.push_str(line);
+        self.ranges.extend(words(line).map(|word| word.bytes));
+        let has_all_values = self.len() == names.len();
+        // Without padding, a row can't have an empty value, and only luck would align a sentence.
+        if !is_padded(line) {
+            return match (has_all_values, is_header_padded) {
+                (true, false) => Ok(()),
+                (true, true) if align(line, names).as_ref() == Some(&self.ranges) => Ok(()),
+                (false, true) => Err(CutError::Sentence),
+                _ => Err(CutError::Misaligned),
+            };
+        }
+        match align(line, names) {
+            Some(ranges) => self.ranges = ranges,
+            None if has_all_values => {}
+            None => return Err(CutError::Misaligned),
+        }
+        Ok(())
+    }
+
+    fn cut_labelled(&mut self, line: &str, labels: &[String]) {
+        self.ranges.resize(labels.len(), 0..0);
+        for (label, value) in labelled_values(line) {
+            if let Some(index) = labels.iter().position(|known| is_same_name(known, label)) {
+                self.ranges[index] = self.text.len()..self.text.len() + value.len();
+                self.text.push_str(value);
+            }
+        }
+    }
+}
+
+/// Assigns the words of a line to the columns, and returns the bytes of each value. `None` unless
+/// each value starts or ends where the name of its column does, stays clear of other names, and
+/// has no padding within it.
+fn align(line: &str, names: &[Range<usize>]) -> Option<Vec<Range<usize>>> {
+    let mut values = vec![0..0; names.len()];
+    let mut column = 0;
+    for word in words(line) {
+        while names
+            .get(column + 1)
+            .is_some_and(|next| next.start < word.chars.end)
+        {
+            column += 1;
+        }
+        let (name, value) = (names.get(column)?, values.get_mut(column)?);
+        if column > 0 && word.chars.start < names[column - 1].end {
+            return None;
+        }
+        let is_first = value.end == 0;
+        if !is_first && word.bytes.start == value.end + 1 {
+            value.end = word.bytes.end;
+        } else if is_first && (word.chars.start == name.start || word.chars.end == name.end) {
+            *value = word.bytes;
+        } else {
+            return None;
+        }
+    }
+    Some(values)
+}
+
+fn is_padded(line: &str) -> bool {
+    line.trim_start().contains("  ")
+}
+
+/// The position of a word in its line.
+struct Word {
+    chars: Range<usize>,
+    bytes: Range<usize>,
+}
+
+fn words(line: &str) -> impl Iterator<Item = Word> {
+    let (mut position, mut offset) = (0, 0);
+    line.split([' ', '\t']).filter_map(move |text| {
+        let word = Word {
+            chars: position..position + text.chars().count(),
+            bytes: offset..offset + text.len(),
+        };
+        position = word.chars.end + 1;
+        offset = word.bytes.end + 1;
+        (!text.is_empty()).then_some(word)
+    })
+}
+
+/// The pairs of a line such as `Topic: orders Partition:0`. A value is one word.
+fn labelled_values(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    let mut words = line.split_ascii_whitespace().peekable();
+    std::iter::from_fn(move || {
+        let (label, value) = words.find_map(|word| word.split_once(':'))?;
+        if !value.is_empty() {
+            return Some((label, value));
+        }
+        Some((
+            label,
+            words
+                .next_if(|word| !word.ends_with(':'))
+                .unwrap_or_default(),
+        ))
+    })
+}

@@ -1,0 +1,230 @@
+//! `compare`, `encode` and `import` read the same files, and the imported cluster can be simulated.
+
+use std::fs;
+use std::io::Write;
+use std::process::Stdio;
+
+use leasehold::{Format, decode};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::support::command::{
+    command, json_of, leasehold, stderr_of, stdout_of, wait_for_outcome,
+};
+use crate::support::folders::{file_names, folder};
+use crate::support::reports::assert_fits_80_columns;
+
+const TOPICS: &str = include_str!("../data/topics.txt");
+
+const READERS: [&str; 3] = [
+    "compare input --steps",
+    "encode input --format compact -o out.bin",
+    "import input",
+];
+
+fn with_input(content: impl AsRef<[u8]>) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("input"), content).unwrap();
+    folder
+}
+
+#[test]
+fn each_command_reads_each_form_to_the_same_leases() {
+    let original = with_input(TOPICS);
+    stdout_of(
+        original.path(),
+        0,
+        "encode input --format columnar -o batch.bin",
+    );
+    let batch = fs::read(original.path().join("batch.bin")).unwrap();
+    let leases = decode(&batch).unwrap().batch;
+    assert_eq!(leases.len(), 30);
+    let lines = stdout_of(original.path(), 0, "decode batch.bin");
+    let compact_bytes = leasehold::encode(Format::Compact, &leases).unwrap().len();
+
+    let mut csv = "Topic;Partition;Leader\r\n".to_owned();
+    for lease in leases.leases() {
+        let (table, partition) = (lease.group.object(), lease.group.partition());
+        csv += &format!("t{table};{partition};{}\r\n", lease.holder_name);
+    }
+    let utf16 = format!("\u{feff}{TOPICS}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    for content in [
+        TOPICS.into(),
+        utf16,
+        csv.into_bytes(),
+        lines.clone().into_bytes(),
+        batch,
+    ] {
+        let folder = with_input(content);
+        let path = folder.path();
+        let compared = stdout_of(path, 0, "compare input --csv --rounds 5");
+        assert!(
+            compared.contains(&format!("\n30,compact,{compact_bytes},")),
+            "{compared}"
+        );
+        stdout_of(path, 0, "encode input --format compact -o out.bin");
+        assert_eq!(stdout_of(path, 0, "decode out.bin"), lines);
+        stdout_of(path, 0, "import input --data mine");
+        assert_eq!(stdout_of(path, 0, "decode --data mine"), lines);
+    }
+}
+
+#[test]
+fn imported_listing_is_simulated_with_our_own_driver() {
+    let folder = with_input(TOPICS);
+    let path = folder.path();
+    let summary = leasehold(path, "import input --data mine").quiet_stdout();
+    assert_fits_80_columns(&summary);
+    assert!(
+        summary.contains("smaller than naive") && !summary.contains("Ignite"),
+        "{summary}"
+    );
+
+    let settings = &json_of(path, 0, "plan --data mine --json")["settings"];
+    assert_eq!(settings["values"]["model"], "leasehold");
+    assert_eq!(settings["values"]["nodes"], 4);
+    assert!(
+        settings["assumed"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("lease-interval"))
+    );
+
+    let holders = || {
+        let lines = stdout_of(path, 0, "decode --data mine");
+        let holder = |line| {
+            serde_json::from_str::<leasehold::Lease>(line)
+                .map(|lease| (lease.group, lease.holder_name))
+        };
+        lines
+            .lines()
+            .map(|line| holder(line).unwrap())
+            .collect::<Vec<_>>()
+    };
+    let before = holders();
+    let run = leasehold(
+        path,
+        "run --data mine --for 1m --speed max --listen 127.0.0.1:0",
+    );
+    let run = run.expect_code(0).both_outputs();
+    assert!(
+        run.contains("30 of 30 partitions served") && run.contains("no outage"),
+        "{run}"
+    );
+    assert!(!run.contains("no history is deleted"), "{run}");
+    assert_eq!(holders(), before);
+    for query in ["sizes", "outages"] {
+        let answer = stdout_of(path, 0, &format!("{query} --data mine"));
+        assert!(
+            !answer.contains("Ignite") && !answer.contains("dump"),
+            "{answer}"
+        );
+    }
+}
+
+#[test]
+fn each_command_says_how_it_has_read_a_listing() {
+    let text = "db,id,owner,start\nx,7,a,2026-03-20 09:30\nx,9,,\nTotal,2,,\n";
+    let columns = "--columns table=db,partition=id,holder=owner";
+    for reader in READERS
+        .into_iter()
+        .chain(["compare input --csv --rounds 5"])
+    {
+        let folder = with_input(text);
+        let outcome = leasehold(folder.path(), &format!("{reader} {columns}")).expect_code(0);
+        let said = outcome.both_outputs().replace('\n', " ");
+        for sentence in [
+            "Read `db` as the table, `id` as the partition, `owner` as the holder and `start` as the start.",
+            "Left out 1 row without a holder and 1 other line.",
+            "The starts are whole minutes",
+        ] {
+            assert!(said.contains(sentence), "{reader}: {said}");
+        }
+    }
+    let expected = json!({
+        "columns": {"table": "db", "partition": "id", "holder": "owner", "start": "start"},
+        "left_out": {"followers": 0, "without_holder": 1, "repeated": 0, "other_lines": 1},
+        "start_unit_ms": 60_000,
+    });
+    for reader in ["compare input --steps", "import input"] {
+        let report = json_of(
+            with_input(text).path(),
+            0,
+            &format!("{reader} {columns} --json"),
+        );
+        assert_eq!(report["listing"], expected);
+    }
+}
+
+#[test]
+fn error_about_another_kind_of_file_leads_to_one_that_works() {
+    for (content, expected) in [
+        (
+            &b"\x1f\x8b\x08\0\0\0\0\0"[..],
+            "compressed with gzip: unpack it",
+        ),
+        (b"PK\x03\x04\x14\0", "save the sheet as CSV"),
+        (b"1\0,\x000\0,\0a\0", "as a CSV or a table in UTF-8"),
+        (
+            br#"[{"index":"logs","shard":"0"}]"#,
+            "JSON with the fields index, shard, and not",
+        ),
+        (b"db,id,owner\nx,1,a", "The columns are: db, id, owner"),
+    ] {
+        for reader in READERS {
+            let folder = with_input(content);
+            let outcome = leasehold(folder.path(), reader).expect_code(1);
+            assert_fits_80_columns(&outcome.wrapped_stderr);
+            assert!(outcome.stderr.contains(expected), "{reader}: {outcome:?}");
+            assert_eq!(file_names(folder.path()), ["input"]);
+        }
+    }
+}
+
+#[test]
+fn list_is_imported_alone() {
+    let folder = with_input(TOPICS);
+    let error = stderr_of(folder.path(), 2, "import input input");
+    assert!(error.contains("import it without other files"), "{error}");
+    assert_eq!(file_names(folder.path()), ["input"]);
+}
+
+#[test]
+fn import_refuses_more_holders_than_a_cluster_can_have() {
+    let rows: Vec<_> = (0..1_001)
+        .map(|node| format!("1,{node},n{node}\n"))
+        .collect();
+    let folder = with_input(rows.concat());
+    let error = stderr_of(folder.path(), 1, "import input");
+    assert!(error.contains("1,001 holders"), "{error}");
+    assert_eq!(file_names(folder.path()), ["input"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn endless_listing_is_refused_at_the_first_lease_above_the_limit() {
+    let folder = folder();
+    let mut reader = command(folder.path(), "compare -");
+    reader
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = reader.spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    for table in 0.. {
+        let rows: Vec<_> = (0..1_000)
+            .map(|partition| format!("{table},{partition},a\n"))
+            .collect();
+        if input.write_all(rows.concat().as_bytes()).is_err() {
+            break;
+        }
+    }
+    let error = wait_for_outcome(child).expect_code(1).stderr;
+    assert!(
+        error.contains("line 4000001, more than 4,000,000 leases"),
+        "{error}"
+    );
+}
