@@ -37,6 +37,25 @@ fn arguments_override_the_config_file() {
 }
 
 #[test]
+fn names_of_values_can_have_any_letter_case() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = SHORT.replace("memory", "Memory").replace("max", "MAX");
+    let (code, text) = run(folder.path(), &(settings + "log-format = 'JSON'"), &[]);
+    assert_eq!(code, 0, "{text}");
+    assert!(text.lines().all(|line| line.starts_with('{')), "{text}");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+
+    let encode = "encode tests/data/leases.csv --format NAIVE -o";
+    let batch = folder.path().join("batch.bin");
+    let output = run_command(command(".", encode).arg(&batch));
+    assert_eq!(output.code, 0, "{}", output.both_outputs());
+    assert_eq!(fs::read(batch).unwrap().len(), 532);
+
+    let report = stdout_of(".", 0, "compare --workload Ignite --rounds 5");
+    assert!(report.contains("ignite"), "{report}");
+}
+
+#[test]
 fn errors_name_the_line_of_the_config_file() {
     let folder = tempfile::tempdir().unwrap();
     for (text, line, why) in [

@@ -199,7 +199,8 @@ fn hide_caught_panics_of_sled() {
 }
 
 /// Builds the clap definition of the whole command line. A negative number is parsed as a value, so
-/// that the error says that the value is invalid, and not that the flag is unknown.
+/// that the error says that the value is invalid, and not that the flag is unknown. A value
+/// from a fixed set can have any letter case, as it can in a settings file.
 ///
 /// It is public for the test that keeps a snapshot of all flags.
 pub fn program() -> clap::Command {
@@ -208,7 +209,7 @@ pub fn program() -> clap::Command {
         let command = help::shorten(help::hide_unusable(command));
         args::environment::add_variables(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
-            arg.allow_negative_numbers(has_value)
+            arg.allow_negative_numbers(has_value).ignore_case(has_value)
         })
     })
 }

@@ -33,7 +33,7 @@ impl FromStr for Speed {
     type Err = SpeedError;
 
     fn from_str(text: &str) -> Result<Self, SpeedError> {
-        if text == "max" {
+        if text.eq_ignore_ascii_case("max") {
             return Ok(Self::Max);
         }
         match text.parse::<f64>() {

@@ -8,12 +8,14 @@ use leasehold_metadata::catalog::setting::parse_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ScenarioError;
+use crate::sections;
 
 /// An `[[expect]]` table of a scenario file.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expectation {
     /// What is measured.
+    #[serde(deserialize_with = "sections::in_any_case")]
     pub measure: Measure,
     /// The percentile of the values that must be within the limits, 0 to 100. By default all
     /// values must.

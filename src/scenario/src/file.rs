@@ -415,11 +415,12 @@ mod tests {
 
     #[test]
     fn names_of_values_can_have_any_letter_case() {
-        let parse = |layout: &str, action: &str| {
-            let text = format!("layout = '{layout}'\n[[operation]]\nat = '1s'\ndo = '{action}'");
-            Scenario::parse(&text).unwrap()
-        };
-        assert_eq!(parse("Delta", "CRASH-NODE"), parse("delta", "crash-node"));
+        let text = "layout = 'DELTA'\nhistory-compaction = 'External'\n\
+                    [swarm]\nwithout = ['CLOG']\nalways = ['Crash-Node']\n\
+                    [[operation]]\nat = '1s'\ndo = 'CRASH-DRIVER'\non = 'Grant'\npoint = 'After-Read'\n\
+                    [[expect]]\nmeasure = 'UNSERVED'\nat_most = '9s'";
+        let expected = Scenario::parse(&text.to_lowercase()).unwrap();
+        assert_eq!(Scenario::parse(text), Ok(expected));
     }
 
     #[test]

@@ -53,7 +53,11 @@ pub struct Operation {
     pub every: Option<Duration>,
     /// If this is set, the operation does not run at `at`, but at the first such event from then
     /// on.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "sections::in_any_case",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub on: Option<Trigger>,
     /// The delay between the event `on` and the operation.
     #[serde(
@@ -117,7 +121,11 @@ pub struct Operation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ppm: Option<i64>,
     /// Point at which a driver crashes.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "sections::in_any_case",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub point: Option<CrashPoint>,
     /// For `upgrade`: the newest version of the exchange that the restarted processes support.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -706,10 +714,10 @@ settings! {
         single: bool = false => key("swarm-single", Plain, Check);
         /// Kinds that are never drawn.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        without: Vec<Action> = Vec::new() => key("swarm-without", Plain, Check);
+        without: Vec<Action> = Vec::new() => key("swarm-without", Name, Check);
         /// Kinds that every seed has.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        always: Vec<Action> = Vec::new() => key("swarm-always", Plain, Check);
+        always: Vec<Action> = Vec::new() => key("swarm-always", Name, Check);
         /// Whether delays, clocks, layout, format and replicas are drawn, too.
         settings: bool = true => key("swarm-settings", Plain, Check);
         /// Names of the settings that keep the scenario's value nevertheless.

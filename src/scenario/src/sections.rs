@@ -9,10 +9,11 @@ use std::time::Duration;
 use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
 use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
 use leasehold_metadata::catalog::error::plain_message;
+use leasehold_metadata::catalog::setting::to_lowercase;
 use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
-use serde::de::{DeserializeOwned, Error as _, IntoDeserializer};
+use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
@@ -51,11 +52,11 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
 }
 
 /// Deserializes the name of a variant, which may be written in any letter case.
-pub(crate) fn in_any_case<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn in_any_case<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    let name = String::deserialize(deserializer)?.to_lowercase();
-    T::deserialize(name.into_deserializer())
+    let name = to_lowercase(&Value::deserialize(deserializer)?);
+    serde_json::from_value(name).map_err(D::Error::custom)
 }
 
 /// Extends serde's message about an unknown name: returns a hint at the nearest valid one.

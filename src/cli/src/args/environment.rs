@@ -6,6 +6,8 @@
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
+use crate::args::store::StoreChoice;
+
 const PREFIX: &str = "LEASEHOLD_";
 
 /// The flags that select a cluster, in order of precedence. A command that is not one of the
@@ -136,8 +138,9 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
     if !SERVERS.contains(&command.get_name()) {
         // `LEASEHOLD_STORE` selects a cluster only if it names an etcd. With sled, the data
         // directory selects the cluster.
-        let is_etcd = std::env::var(format!("{PREFIX}STORE"))
-            .is_ok_and(|store| !matches!(&*store, "sled" | "memory"));
+        let is_etcd = std::env::var(format!("{PREFIX}STORE")).is_ok_and(|store| {
+            !matches!(store.parse(), Ok(StoreChoice::Sled | StoreChoice::Memory))
+        });
         used.retain(|name| *name != "store" || is_etcd);
         let given = given
             .into_iter()

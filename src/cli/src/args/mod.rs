@@ -39,9 +39,9 @@ pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
     all: [T; N],
     name: fn(T) -> &'static str,
 ) -> impl TypedValueParser<Value = T> {
-    PossibleValuesParser::new(all.map(name)).try_map(move |text| {
-        let value = all.into_iter().find(|value| name(*value) == text);
-        value.ok_or("unknown name")
+    PossibleValuesParser::new(all.map(name)).try_map(move |text: String| {
+        let is_given = |value: &T| name(*value).eq_ignore_ascii_case(&text);
+        all.into_iter().find(is_given).ok_or("unknown name")
     })
 }
 

@@ -106,7 +106,7 @@ struct EtcdArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum StoreChoice {
+pub(super) enum StoreChoice {
     Sled,
     Memory,
     Etcd(EtcdAddress),
@@ -116,7 +116,7 @@ impl FromStr for StoreChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "sled" => Ok(Self::Sled),
             "memory" => Ok(Self::Memory),
             _ if EtcdAddress::has_etcd_scheme(text) => {
@@ -382,12 +382,13 @@ mod tests {
     #[test]
     fn parses_store_addresses() {
         assert_eq!("sled".parse(), Ok(StoreChoice::Sled));
+        assert_eq!("Sled".parse(), Ok(StoreChoice::Sled));
         assert_eq!("memory".parse(), Ok(StoreChoice::Memory));
         assert!(matches!(
             "etcd://localhost/x".parse(),
             Ok(StoreChoice::Etcd(_))
         ));
-        for bad in ["", "Sled", "etcd", "etcd://", "http://localhost:2379"] {
+        for bad in ["", "sledge", "etcd", "etcd://", "http://localhost:2379"] {
             assert!(bad.parse::<StoreChoice>().is_err(), "{bad}");
         }
     }

@@ -21,6 +21,7 @@ use toml::Value;
 
 use crate::args::files::NamedFiles;
 use crate::args::settings::{COMMANDS, affects, given_flags};
+use crate::args::store::StoreChoice;
 use crate::args::usage::describe_source;
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::CommandError;
@@ -125,7 +126,8 @@ impl UserSettings {
                 .filter(|key| {
                     key.name != "store"
                         || ["run", "driver"].contains(&command)
-                        || (command == "init" && key.value.as_str() != Some("sled"))
+                        || (command == "init"
+                            && key.value.as_str().map(str::parse) != Some(Ok(StoreChoice::Sled)))
                 })
             {
                 set_default(program, command, key).map_err(|why| {

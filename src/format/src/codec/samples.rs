@@ -95,7 +95,9 @@ impl FromStr for Sample {
     type Err = UnknownSample;
 
     fn from_str(text: &str) -> Result<Self, UnknownSample> {
-        let found = Self::ALL.into_iter().find(|sample| sample.name() == text);
+        let found = Self::ALL
+            .into_iter()
+            .find(|sample| sample.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| UnknownSample(text.to_owned()))
     }
 }
@@ -114,7 +116,8 @@ mod tests {
         for sample in Sample::ALL {
             assert_eq!(sample.name().parse(), Ok(sample));
         }
-        let error = "Pauses".parse::<Sample>().unwrap_err().to_string();
+        assert_eq!("Pauses".parse::<Sample>().map(Sample::name), Ok("pauses"));
+        let error = "pause".parse::<Sample>().unwrap_err().to_string();
         assert!(
             Sample::ALL
                 .iter()

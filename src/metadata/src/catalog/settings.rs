@@ -191,7 +191,7 @@ settings! {
         /// `auto` is not stored, so that all releases can use a cluster that needs no choice.
         #[serde(skip_serializing_if = "HistoryCompaction::is_auto")]
         history_compaction: HistoryCompaction = HistoryCompaction::Auto
-            => key(HistoryCompaction::KEY, Plain, Cluster).unset_as("auto");
+            => key(HistoryCompaction::KEY, Name, Cluster).unset_as("auto");
     }
 }
 
@@ -221,7 +221,7 @@ impl FromStr for HistoryCompaction {
     type Err = SettingError;
 
     fn from_str(text: &str) -> Result<Self, SettingError> {
-        serde_json::from_value(text.into())
+        serde_json::from_value(text.to_lowercase().into())
             .map_err(|_| SettingError("expected auto, driver or external".to_owned()))
     }
 }

@@ -15,7 +15,7 @@ const NEVER: &str = "never";
 pub enum Form {
     /// The value is written exactly as its field is serialized.
     Plain,
-    /// One of a fixed set of names, in any letter case.
+    /// One of a fixed set of names, or a list of them, in any letter case.
     Name,
     /// A number, also in quotes.
     Number,
@@ -39,8 +39,8 @@ impl Form {
         let text = &to_text(value);
         let number = text.parse().map(Value::Number);
         Ok(match self {
-            Self::Name if value.is_string() => vec![text.to_lowercase().into()],
-            Self::Plain | Self::Name => vec![value.clone()],
+            Self::Plain => vec![value.clone()],
+            Self::Name => vec![to_lowercase(value)],
             Self::Number => {
                 vec![number.map_err(|_| SettingError(format!("`{text}` is not a number")))?]
             }
@@ -103,6 +103,15 @@ pub fn to_text(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// A name or a list of names in lower case. Other values stay as they are.
+pub fn to_lowercase(value: &Value) -> Value {
+    match value {
+        Value::String(name) => name.to_lowercase().into(),
+        Value::Array(names) => names.iter().map(to_lowercase).collect(),
+        other => other.clone(),
+    }
 }
 
 fn parse_percentiles(text: &str) -> Result<[Duration; 3], SettingError> {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::catalog::duration::duration_text;
 use crate::catalog::error::{SettingError, plain_message};
-pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
+pub use crate::catalog::setting::form::{Form, parse_bytes, to_lowercase, to_text};
 
 /// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
 ///
