@@ -185,6 +185,19 @@ fn error_about_another_kind_of_file_leads_to_one_that_works() {
 }
 
 #[test]
+fn page_does_not_keep_the_line_breaks_of_the_terminal() {
+    let folder = with_input(TOPICS);
+    let text = stdout_of(
+        folder.path(),
+        0,
+        "compare input --rounds 5 --html page.html",
+    );
+    assert!(text.contains("as the\nholder."), "{text}");
+    let page = fs::read_to_string(folder.path().join("page.html")).unwrap();
+    assert!(page.contains("as the holder."), "{page}");
+}
+
+#[test]
 fn list_is_imported_alone() {
     let folder = with_input(TOPICS);
     let error = stderr_of(folder.path(), 2, "import input input");

@@ -5,7 +5,7 @@
 use leasehold_format::codec::{Format, naive_size};
 use leasehold_metadata::counted::count;
 use leasehold_text::numbers::{against_naive, size_ratio};
-use leasehold_text::wrap::paragraph;
+use leasehold_text::wrap::paragraphs;
 
 use crate::codec::{CodecResult, CodecTimes};
 use crate::subject::{AgedSizes, Subject};
@@ -20,8 +20,10 @@ const ZONES_NOTE: &str = "naive can't store distribution zones, so its size coun
 /// The results of codecs, compared with `naive`.
 #[derive(Clone, Debug)]
 pub struct Overview {
-    /// Lines that describe the batch, and the saving of `compact`.
-    pub title: String,
+    /// Where the batch comes from, such as the name of its file.
+    pub description: String,
+    /// Sentences on the batch, and on the saving of `compact`.
+    pub facts: Vec<String>,
     /// The number of leases in the batch.
     pub leases: usize,
     /// The size in `naive`, which is known even if that format can't store the batch.
@@ -68,17 +70,20 @@ impl Overview {
         if Format::Compact.variant_for(batch) == Format::CompactV2 {
             notes.push(COMPACT_V2_NOTE.to_owned());
         }
-        let mut title = subject.title();
+        let mut facts = subject.facts();
         if let Some(compact) = times.get(Format::Compact.name()) {
             let saving = against_naive(compact.bytes as u64, naive_bytes as u64);
-            title += &format!("compact is {saving}.\n");
+            facts.push(format!("compact is {saving}."));
         }
         if let Some(aged) = subject.aged() {
             let saving = aged.saving();
-            title += &format!("When the leases are a month old (--age 30d), it is {saving}.\n");
+            facts.push(format!(
+                "When the leases are a month old (--age 30d), it is {saving}."
+            ));
         }
         Self {
-            title,
+            description: subject.description().to_owned(),
+            facts,
             leases: batch.len(),
             naive_bytes,
             aged: subject.aged(),
@@ -105,7 +110,7 @@ impl Overview {
     /// the times were measured, and the notes.
     pub fn text_with(&self, lines: &str) -> String {
         let table = self.table();
-        let notes: String = self.notes.iter().map(|note| paragraph(note)).collect();
-        format!("{}\n{table}\n{lines}{notes}", self.title)
+        let (facts, notes) = (paragraphs(&self.facts), paragraphs(&self.notes));
+        format!("{}:\n{facts}\n{table}\n{lines}{notes}", self.description)
     }
 }

@@ -21,7 +21,7 @@ use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_text::json_lines::{self, MAX_LEASES};
 use leasehold_text::numbers::against_naive;
 use leasehold_text::time::short_duration;
-use leasehold_text::wrap::{paragraph, wrapped_text};
+use leasehold_text::wrap::paragraphs;
 use serde::Serialize;
 use thiserror::Error;
 
@@ -340,6 +340,10 @@ impl Subject {
     /// for other subjects.
     #[doc(hidden)]
     pub fn listing_text(&self) -> String {
+        paragraphs(&self.listing_notes())
+    }
+
+    fn listing_notes(&self) -> Vec<String> {
         let mut notes = self
             .listing()
             .map(ListingSummary::notes)
@@ -351,7 +355,7 @@ impl Subject {
                 assumed.note()
             ));
         }
-        notes.iter().map(|note| paragraph(note)).collect()
+        notes
     }
 
     /// The gaps between the partitions of the given batch, if it has any.
@@ -384,6 +388,11 @@ impl Subject {
     /// assumed.
     #[doc(hidden)]
     pub fn title(&self) -> String {
+        format!("{}:\n{}", self.description, paragraphs(&self.facts()))
+    }
+
+    /// The size of the cluster and what is assumed, without line breaks.
+    pub(crate) fn facts(&self) -> Vec<String> {
         let profile = BatchProfile::of(&self.batch);
         let mut parts = vec![counted(self.batch.len() as u64, "lease")];
         for (number, noun) in [(profile.tables, "table"), (profile.zones, "zone")] {
@@ -407,11 +416,8 @@ impl Subject {
                 short_duration(Duration::from_secs(time.div_ceil(1_000)))
             ),
         });
-        format!(
-            "{}:\n{}\n{}",
-            self.description,
-            wrapped_text(&parts.join(", ")),
-            self.listing_text()
-        )
+        let mut facts = vec![parts.join(", ")];
+        facts.extend(self.listing_notes());
+        facts
     }
 }

@@ -82,6 +82,11 @@ pub fn paragraph(text: &str) -> String {
     wrap(items.into_iter(), " ") + "\n"
 }
 
+/// Each of the texts as a [`paragraph`].
+pub fn paragraphs(texts: &[String]) -> String {
+    texts.iter().map(|text| paragraph(text)).collect()
+}
+
 fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
     const MAX_WIDTH: usize = 78;
     let mut text = String::new();

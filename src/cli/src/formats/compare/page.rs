@@ -53,7 +53,11 @@ fn size(batch: &Overview, name: &str) -> Option<f64> {
 
 pub(super) fn to_html(results: &Results) -> String {
     let mut lines = match results.batches.as_slice() {
-        [batch] => batch.overview.title.lines().map(str::to_owned).collect(),
+        [MeasuredBatch { overview, .. }] => {
+            let mut lines = vec![format!("{}:", overview.description)];
+            lines.extend(overview.facts.iter().cloned());
+            lines
+        }
         _ => vec![format!(
             "{}. All axes are logarithmic, and lower is better.",
             results.description
