@@ -9,7 +9,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::command::{
-    command, json_of, leasehold, stderr_of, stdout_of, wait_for_outcome,
+    command, json_of, leasehold, outputs_of, stderr_of, stdout_of, wait_for_outcome,
 };
 use crate::support::folders::{file_names, folder};
 use crate::support::reports::assert_fits_80_columns;
@@ -123,6 +123,19 @@ fn imported_listing_is_simulated_with_our_own_driver() {
             "{answer}"
         );
     }
+}
+
+#[test]
+fn imported_listing_stays_a_simulation() {
+    let folder = with_input(TOPICS);
+    let succeed = |arguments| outputs_of(folder.path(), 0, arguments);
+    succeed("import input --data mine");
+    succeed("backup saved --data mine");
+    succeed("restore saved --data copy");
+    succeed("run --data copy --for 5s --speed max --listen 127.0.0.1:0");
+
+    let error = outputs_of(folder.path(), 1, "init --data mine");
+    assert!(error.contains("the store has a simulation"), "{error}");
 }
 
 #[test]

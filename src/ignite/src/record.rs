@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_embed::random_seed;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
-use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL};
@@ -41,6 +41,7 @@ pub(crate) fn derive(
 ) -> Result<ClusterRecord, SettingError> {
     let (mut record, mut settings) = derive_shape(batch, assignments, running);
     record.kind = ClusterKind::Imported;
+    record.identity.id = ClusterId::from_halves(random_seed(), random_seed());
     settings.set("model", Model::Ignite3.name(), Origin::Stored);
     let defaults = settings.to_config()?;
     let interval = timings
@@ -72,7 +73,8 @@ pub(crate) fn derive(
     Ok(record)
 }
 
-/// Builds the record of a simulated cluster that starts with the leases of `batch`.
+/// Builds the record of a simulated cluster that starts with the leases of `batch`. It has no id,
+/// because `driver` and `restore` would take a cluster with an id for a real one.
 pub(crate) fn derive_from_list(batch: &LeaseBatch) -> Result<ClusterRecord, SettingError> {
     let (mut record, settings) = derive_shape(batch, &Assignments::new(), None);
     // An unknown retention would keep all history, but a list has none that is worth it.
@@ -101,10 +103,6 @@ fn derive_shape(
     }
     let nodes: Vec<_> = nodes.into_iter().cloned().collect();
     let mut record = ClusterRecord {
-        identity: ClusterIdentity {
-            id: ClusterId::from_halves(random_seed(), random_seed()),
-            generation: 0,
-        },
         seed: ClusterConfig::default().seed,
         replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
             as u32,

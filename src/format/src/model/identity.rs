@@ -50,7 +50,7 @@ pub struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    /// Whether `init` or `import` has created the cluster.
+    /// Whether `init`, or an import from Ignite, has created the cluster.
     pub fn is_initialized(self) -> bool {
         self.id != ClusterId::default()
     }
