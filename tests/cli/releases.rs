@@ -23,7 +23,7 @@ fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(all).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let releases: Vec<_> = paths.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 7, "{releases:?}");
+    assert!(releases.len() >= 8, "{releases:?}");
     releases
 }
 
@@ -97,7 +97,7 @@ impl Restored {
 
 #[test]
 fn each_backup_gives_the_answers_of_its_release() {
-    for name in ["whole", "deltas", "real", "imported"] {
+    for name in ["whole", "deltas", "real", "imported", "listed"] {
         for (_, restored) in Restored::of_each_release(name) {
             restored.succeed("verify --data d");
             assert_eq!(restored.answers(), restored.expected);
@@ -169,6 +169,18 @@ fn driver_continues_a_real_cluster() {
         assert!(messages.contains("listening on"), "{messages}");
         restored.assert_past_is_unchanged();
     }
+}
+
+#[test]
+fn simulation_renews_the_leases_of_an_imported_list() {
+    let (_, restored) = Restored::of_each_release("listed").next().unwrap();
+    let messages = restored.succeed(&format!("{RUN} --for 1m"));
+    assert!(
+        messages.contains("30 of 30 partitions served"),
+        "{messages}"
+    );
+    restored.assert_past_is_unchanged();
+    assert_eq!(restored.answers()["leases"], restored.expected["leases"]);
 }
 
 #[test]
