@@ -101,7 +101,7 @@ pub const DIMENSIONS: &[Dimension] = &[
                 &[
                     "run --leases {n} --for 20s --speed max --data out",
                     "compare --leases {n} --rounds 5",
-                    "compare --exchange --leases {n} --rounds 5",
+                    "compare --exchange --all --leases {n} --rounds 5",
                     "check steady --tables {tables} --for 1m",
                     "store-bench --store sled --leases {n} --time 1ms",
                     "init --tables {tables} --data out",
