@@ -294,7 +294,7 @@ impl<'a> BitReader<'a> {
         // Nearly all numbers are short enough to be decoded from one 8-byte load.
         let bits = load_u64(self.bytes, self.position / 8) >> (self.position % 8);
         let prefix = bits.trailing_zeros();
-        if prefix < 4 {
+        if prefix < 5 {
             let len = 1 << prefix | bits >> (prefix + 1) & ((1 << prefix) - 1);
             let width = 2 * u64::from(prefix) + len;
             let end = self.position + width as usize;

@@ -143,11 +143,7 @@ pub fn encode(steps: LayoutSteps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeE
     let mut writer = Writer {
         steps,
         batch,
-        header: Header::of(
-            &batch.rows().contiguous(),
-            batch.common_expiration(),
-            version,
-        ),
+        header: Header::of(batch, version),
         packs_nodes: packs_nodes(steps, &dictionary),
         used,
         previous_table: 0,

@@ -11,76 +11,61 @@ const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
 /// The bytes of a variable-length integer.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Code {
-    /// The bytes, the first one lowest, then zeros.
-    pub(crate) word: u64,
+    /// The bytes, the first one lowest. Those after `len` have no meaning.
+    word: u64,
     /// Number of bytes.
-    pub(crate) len: u8,
+    len: u8,
 }
 
 impl Code {
     /// The code of a value below 2^56 − 1.
     #[inline(always)]
-    pub(crate) const fn of(value: u64) -> Self {
-        match Self::short(value) {
-            Some(code) => code,
-            None => Self::with_len(value + 1, (value + 1).ilog2() as u8 / 7 + 1),
-        }
+    pub(crate) fn of(value: u64) -> Self {
+        Self::short(value).unwrap_or_else(|| Self::of_number(value + 1))
     }
 
-    /// The code of a value, if it has at most 5 bytes. Durations of neighbouring leases mostly have
-    /// the same length, so the branches are cheap.
+    /// The code of a value, if it has at most 5 bytes. That is enough for a duration of 397 days.
     #[inline(always)]
-    pub(crate) const fn short(value: u64) -> Option<Self> {
+    pub(crate) fn short(value: u64) -> Option<Self> {
+        static HIGH_PARTS: [u64; 1 << 14] = high_parts(3);
         let number = value.wrapping_add(1);
         match number {
             ..0x80 => Some(Self::with_len(number, 1)),
             0x80..0x4000 => Some(Self::with_len(number, 2)),
-            // Durations of 16 s to 3 days. Both lengths often occur in one table, so there is no
-            // branch between them.
-            0x4000..0x1000_0000 => {
-                let longer = Self::with_len(number, 4);
-                let is_shorter = number < 0x20_0000;
-                Some(Self {
-                    word: longer.word - is_shorter as u64 * 0x80_0000,
-                    len: longer.len - is_shorter as u8,
-                })
+            // Durations above 16 s vary in length within a table, so they share one branch.
+            _ => {
+                let high = HIGH_PARTS.get(usize::try_from(number >> 21).ok()?)?;
+                Some(Self::from_parts(*high, spread(number & 0x1F_FFFF, 3)))
             }
-            0x1000_0000..0x8_0000_0000 => Some(Self::with_len(number, 5)),
-            _ => None,
         }
     }
 
-    /// Moves each 7 bits of a number into a byte of their own, and sets the continuation bits.
+    /// The code of a logical part. These are often random, so there is no branch.
+    #[inline(always)]
+    pub(crate) fn of_logical(value: u16) -> Self {
+        static HIGH_PARTS: [u64; 513] = high_parts(1);
+        let number = usize::from(value) + 1;
+        Self::from_parts(HIGH_PARTS[number >> 7], number as u64 & 0x7F)
+    }
+
+    /// The code of a number above 0, which is a value plus 1.
+    const fn of_number(number: u64) -> Self {
+        Self::with_len(number, number.ilog2() as u8 / 7 + 1)
+    }
+
+    /// The code of a number that takes `len` bytes.
     #[inline(always)]
     const fn with_len(number: u64, len: u8) -> Self {
-        let mut word = number;
-        let mut byte = 1;
-        while byte < len {
-            word += word & u64::MAX << (8 * byte - 1);
-            byte += 1;
-        }
-        word |= CONTINUATION_BITS & ((1 << (8 * (len - 1))) - 1);
+        let word = spread(number, len) | CONTINUATION_BITS & ((1 << (8 * (len - 1))) - 1);
         Self { word, len }
     }
 
-    /// The code of a logical part. It comes from a table, because these are often random.
+    /// Joins an entry of [`high_parts`] and the low bytes of a code.
     #[inline(always)]
-    pub(crate) fn of_logical(value: u16) -> Self {
-        /// The codes of the numbers whose lowest 7 bits are 0.
-        static HIGH_PARTS: [Code; 513] = {
-            let mut codes = [Code { word: 0, len: 1 }; 513];
-            let mut high = 1;
-            while high < codes.len() {
-                codes[high] = Code::of((high as u64) * 0x80 - 1);
-                high += 1;
-            }
-            codes
-        };
-        let number = usize::from(value) + 1;
-        let high = &HIGH_PARTS[number >> 7];
+    const fn from_parts(high: u64, low: u64) -> Self {
         Self {
-            word: high.word | number as u64 & 0x7F,
-            len: high.len,
+            word: high | low,
+            len: (high >> 56) as u8,
         }
     }
 
@@ -90,6 +75,35 @@ impl Code {
         out[offset..offset + 8].copy_from_slice(&self.word.to_le_bytes());
         offset + usize::from(self.len)
     }
+}
+
+/// Moves each 7 bits of a number into a byte of their own. They must fit into `len` bytes.
+#[inline(always)]
+const fn spread(number: u64, len: u8) -> u64 {
+    let mut word = number;
+    let mut byte = 1;
+    while byte < len {
+        word += word & u64::MAX << (8 * byte - 1);
+        byte += 1;
+    }
+    word
+}
+
+/// A table of codes without the digits of their first `low_len` bytes, for the numbers that take at
+/// least that many bytes. The index is the rest of the number, and the highest byte of an entry is
+/// the length of the code.
+const fn high_parts<const N: usize>(low_len: u8) -> [u64; N] {
+    let mut parts = [0; N];
+    let mut high = 0;
+    while high < N {
+        let code = match (high as u64) << (7 * low_len) {
+            0 => Code::with_len(0, low_len),
+            number => Code::of_number(number),
+        };
+        parts[high] = code.word | (code.len as u64) << 56;
+        high += 1;
+    }
+    parts
 }
 
 /// One integer or two successive ones.
@@ -186,21 +200,25 @@ mod tests {
         Some(Pair { first, second, len })
     }
 
-    fn expected_code(value: u64) -> Code {
-        let mut bytes = library_bytes(value as i64);
-        let len = bytes.len() as u8;
-        bytes.resize(8, 0);
-        let word = u64::from_le_bytes(bytes.try_into().unwrap());
-        Code { word, len }
+    fn written(code: Code) -> Vec<u8> {
+        let mut bytes = [0; 8];
+        let len = code.write(&mut bytes, 0);
+        bytes[..len].to_vec()
     }
 
     #[test]
     fn codes_have_the_bytes_of_the_library() {
         for value in values() {
-            assert_eq!(Code::of(value), expected_code(value), "{value}");
+            assert_eq!(written(Code::of(value)), library_bytes(value as i64));
         }
         for value in 0..=u16::MAX {
-            assert_eq!(Code::of_logical(value), expected_code(value.into()));
+            let code = Code::of_logical(value);
+            assert_eq!(written(code), library_bytes(value.into()));
+        }
+        let scattered = (0..1 << 35).step_by(1_000_003);
+        for value in values().chain(scattered) {
+            let expected = (value + 1 < 1 << 35).then(|| library_bytes(value as i64));
+            assert_eq!(Code::short(value).map(written), expected, "{value}");
         }
     }
 

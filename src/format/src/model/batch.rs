@@ -189,7 +189,8 @@ impl LeaseBatch {
 
     /// Whether both batches have equal rows and dictionaries, so that at most the common expiration
     /// differs. O(1) if they share them, otherwise O(n).
-    pub(crate) fn has_equal_rows(&self, other: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn has_equal_rows(&self, other: &Self) -> bool {
         self.shares_rows_with(other)
             || (self.dictionary == other.dictionary && self.rows == other.rows)
     }
@@ -270,9 +271,12 @@ impl LeaseBatch {
     #[doc(hidden)]
     pub fn expirations_of(&self, holder: NodeId) -> HolderExpirations {
         let own = self.own_expirations().filter(|(id, ..)| *id == holder);
+        let on_common = self.holders_on_common().filter(|(id, _)| *id == holder);
         HolderExpirations {
-            has_common: self.holders_on_common().any(|(id, _)| id == holder),
-            own: own.map(|(_, expiration, _)| expiration).collect(),
+            on_common: on_common.map(|(_, counts)| counts.on_common).sum(),
+            own: own
+                .map(|(_, expiration, count)| (expiration, count))
+                .collect(),
         }
     }
 
@@ -415,6 +419,9 @@ impl LeaseBatch {
     #[doc(hidden)]
     pub fn normalize_expirations(&mut self) {
         self.arrival_order = None;
+        if self.rows.are_known_to_be_on_common() {
+            return;
+        }
         let old = self.common;
         let (mut on_common, mut is_own_common) = (0, false);
         self.rows.iter().for_each(|row| {
@@ -505,8 +512,10 @@ fn sort_by_group(rows: &mut Vec<Row>) -> Result<Vec<u32>, BatchError> {
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct HolderExpirations {
-    has_common: bool,
-    own: Vec<HybridTimestamp>,
+    /// Number of leases with the common expiration.
+    on_common: usize,
+    /// The other expirations, each with the number of its leases.
+    own: Vec<(HybridTimestamp, usize)>,
 }
 
 impl HolderExpirations {
@@ -515,7 +524,25 @@ impl HolderExpirations {
     /// made.
     #[inline]
     pub fn in_batch(&self, batch: &LeaseBatch) -> impl Iterator<Item = HybridTimestamp> + use<'_> {
-        let common = self.has_common.then_some(batch.common);
+        self.counts(batch).map(|(expiration, _)| expiration)
+    }
+
+    /// The number of leases whose expiration satisfies a predicate. `batch` has the same meaning as
+    /// for [`in_batch`](Self::in_batch).
+    #[inline]
+    pub fn count(&self, batch: &LeaseBatch, matches: impl Fn(HybridTimestamp) -> bool) -> u64 {
+        let matching = self
+            .counts(batch)
+            .filter(|(expiration, _)| matches(*expiration));
+        matching.map(|(_, count)| count as u64).sum()
+    }
+
+    #[inline]
+    fn counts(
+        &self,
+        batch: &LeaseBatch,
+    ) -> impl Iterator<Item = (HybridTimestamp, usize)> + use<'_> {
+        let common = (self.on_common > 0).then_some((batch.common, self.on_common));
         common.into_iter().chain(self.own.iter().copied())
     }
 }

@@ -148,6 +148,12 @@ impl Rows {
         }
     }
 
+    /// All rows, as the slices in which they are stored.
+    #[inline]
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[Row]> {
+        self.chunks.iter().map(Chunk::rows)
+    }
+
     /// The rows in one piece, if no edit has divided them.
     #[inline]
     pub(crate) fn as_slice(&self) -> Option<&[Row]> {
@@ -158,18 +164,10 @@ impl Rows {
     /// The rows in one piece. They are copied if the batch was changed after it was built or
     /// decoded.
     pub fn contiguous(&self) -> Cow<'_, [Row]> {
-        self.as_slice().map_or_else(
-            || {
-                Cow::Owned(
-                    self.chunks
-                        .iter()
-                        .map(Chunk::rows)
-                        .collect::<Vec<_>>()
-                        .concat(),
-                )
-            },
-            Cow::Borrowed,
-        )
+        match self.as_slice() {
+            Some(rows) => Cow::Borrowed(rows),
+            None => Cow::Owned(self.chunks().collect::<Vec<_>>().concat()),
+        }
     }
 
     /// The position and the row of a group, or the position at which it belongs.
@@ -320,6 +318,17 @@ impl Rows {
                 .is_some_and(|other| other.is_shared_with(chunk))
         });
         unshared.map(Chunk::rows)
+    }
+
+    /// Whether there are rows, and all are accepted and have the common expiration, as after most
+    /// renewals of a driver. It reads no row, so it is false if there is no summary yet.
+    pub(crate) fn are_known_to_be_on_common(&self) -> bool {
+        let holders = self
+            .summary
+            .get()
+            .into_iter()
+            .flat_map(|summary| &summary.holders);
+        !self.is_empty() && holders.map(|counts| counts.on_common).sum::<usize>() == self.len
     }
 
     pub(crate) fn summary(&self) -> &Summary {

@@ -9,6 +9,7 @@
 mod arbitrary;
 mod batch_edits;
 mod columnar;
+mod compact_encoder;
 mod delta;
 mod malformed_compact;
 mod malformed_naive;

@@ -207,17 +207,31 @@ impl Predictor {
     }
 
     /// The inverse of [`residuals`](Self::residuals): sets the logical part of each item.
+    fn restore<T: Timestamped>(self, residuals: &[u16], items: &mut [T]) {
+        match self.context {
+            Context::All => self.restore_in(residuals, items, |item| Context::All.of(item)),
+            Context::Millisecond => {
+                self.restore_in(residuals, items, |item| Context::Millisecond.of(item));
+            }
+            Context::Holder => self.restore_in(residuals, items, |item| Context::Holder.of(item)),
+        }
+    }
+
     #[inline(never)]
-    fn restore(self, residuals: &[u16], items: &mut [impl Timestamped]) {
-        for (block, residuals) in items
+    fn restore_in<T: Timestamped>(
+        self,
+        differences: &[u16],
+        items: &mut [T],
+        context_of: impl Fn(&T) -> u64,
+    ) {
+        for (block, differences) in items
             .chunks_mut(BLOCK_SIZE)
-            .zip(residuals.chunks(BLOCK_SIZE))
+            .zip(differences.chunks(BLOCK_SIZE))
         {
             let mut history = History::new();
-            for (item, residual) in block.iter_mut().zip(residuals) {
-                let context = self.context.of(item);
-                let difference = unfold_sign(*residual);
-                let logical = self.predict(history.get(context)).wrapping_add(difference);
+            for (item, difference) in block.iter_mut().zip(differences) {
+                let context = context_of(item);
+                let logical = self.predict(history.get(context)).wrapping_add(*difference);
                 history.set(context, logical);
                 item.set_logical(logical);
             }
@@ -336,7 +350,9 @@ impl<'a> LogicalParts<'a> {
             return self.read_residuals(first, items, T::set_logical);
         };
         let mut residuals = vec![0; items.len()];
-        self.read_residuals(first, &mut residuals, |slot, residual| *slot = residual)?;
+        self.read_residuals(first, &mut residuals, |slot, residual| {
+            *slot = unfold_sign(residual);
+        })?;
         predictor.restore(&residuals, items);
         Ok(())
     }
