@@ -6,12 +6,12 @@
 
 use std::io::Read;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use leasehold_daemon::server::api::client_json::parse_tables;
 use leasehold_daemon::server::api::{ExchangeStatus, PeerEntry, Tables};
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
@@ -147,7 +147,7 @@ fn fetch_routes(driver: &Client) -> Result<Routes, CommandError> {
     /// the largest cluster needs only 68 pages.
     const MAX_PAGES: usize = 100;
 
-    let fetch_page = |query: &[(&str, &str)]| driver.get_with("/v1/tables", &query, parse_tables);
+    let fetch_page = |query: &[(&str, &str)]| driver.get::<Tables>("/v1/tables", query);
     let mut pages = vec![fetch_page(&[])?];
     while let Some(after) = pages.last().and_then(|page| page.next.as_deref()) {
         if pages.len() == MAX_PAGES {
@@ -203,7 +203,7 @@ async fn send_rows(
     let mut signals = Signals::take_over();
     let mut on_event = |event| show(event, bar);
     let (stop, stopped) = oneshot::channel();
-    let mut running = transfer.run(file, stopped, &mut on_event);
+    let mut running = pin!(transfer.run(file, stopped, &mut on_event));
     let mut first_signal = None;
     let result = tokio::select! {
         result = &mut running => result,

@@ -12,10 +12,6 @@
 //! A [`subject`] is the batch to measure, which can come from a [`generator`], or from a
 //! [`lease_file`] such as the [`listing`] of another system. The results are printed as a [`table`]
 //! within an [`overview`]. [`report`] is the entry point of the library.
-//!
-//! The commands are compiled without optimisation, and generic code is compiled in the crate that
-//! calls it. So the functions that a command calls are not generic, and no task is built outside of
-//! this crate.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -35,6 +35,5 @@ pub use crate::embedded::{EmbeddedNode, NodeOptions};
 pub use crate::events::LeaseEvent;
 pub use crate::runtime::{NodeError, random_seed};
 
-/// A future that is compiled once, in the crate that boxes it. The future of an `async fn` is
-/// compiled in each crate that awaits it, and the crate of the commands is not optimised.
+/// A future whose type is erased.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -14,7 +14,6 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_embed::BoxFuture;
 use leasehold_embed::http_client::{HttpClient, ServerUrl};
 use leasehold_embed::tls::Tls;
 use leasehold_exchange::compression::{CompressionLevel, Locality};
@@ -116,49 +115,7 @@ impl Transfer {
     ///
     /// # Errors
     /// If one of its tasks has panicked. The counts are then incomplete.
-    pub fn run<'a>(
-        &'a mut self,
-        file: Box<dyn Read + Send>,
-        stop: oneshot::Receiver<()>,
-        on_event: &'a mut (dyn FnMut(Event) + Send),
-    ) -> BoxFuture<'a, Result<Option<ReplayError>, ReplayError>> {
-        Box::pin(self.send_all(file, stop, on_event))
-    }
-
-    /// How many requests have been counted, refused and so on until now.
-    pub fn counts(&self) -> RowCounts {
-        self.writer.counts()
-    }
-
-    /// The partition of the last refused row.
-    pub fn last_refused(&self) -> Option<GroupId> {
-        self.writer.last_refused()
-    }
-
-    /// All nodes that the routes have named.
-    pub fn nodes(&self) -> &[Destination] {
-        &self.nodes
-    }
-
-    /// The total sizes of the chunks that have reached a node, or may have reached it.
-    pub fn sent(&self) -> PacketStats {
-        let mut sum = PacketStats::default();
-        for node in &self.nodes {
-            sum.add(&node.sent);
-        }
-        sum
-    }
-
-    /// The time since the transfer was created.
-    pub fn elapsed(&self) -> Duration {
-        self.started.elapsed()
-    }
-
-    fn now(&self) -> LocalTime {
-        LocalTime::ZERO + self.elapsed().floor_millis()
-    }
-
-    async fn send_all(
+    pub async fn run(
         &mut self,
         file: Box<dyn Read + Send>,
         mut stop: oneshot::Receiver<()>,
@@ -228,6 +185,39 @@ impl Transfer {
                 }
             }
         }
+    }
+
+    /// How many requests have been counted, refused and so on until now.
+    pub fn counts(&self) -> RowCounts {
+        self.writer.counts()
+    }
+
+    /// The partition of the last refused row.
+    pub fn last_refused(&self) -> Option<GroupId> {
+        self.writer.last_refused()
+    }
+
+    /// All nodes that the routes have named.
+    pub fn nodes(&self) -> &[Destination] {
+        &self.nodes
+    }
+
+    /// The total sizes of the chunks that have reached a node, or may have reached it.
+    pub fn sent(&self) -> PacketStats {
+        let mut sum = PacketStats::default();
+        for node in &self.nodes {
+            sum.add(&node.sent);
+        }
+        sum
+    }
+
+    /// The time since the transfer was created.
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    fn now(&self) -> LocalTime {
+        LocalTime::ZERO + self.elapsed().floor_millis()
     }
 
     /// Begins to end the transfer: no more of the file is read, and requests without a leaseholder

@@ -262,9 +262,6 @@ impl Campaign<'_> {
 
     /// Implements both [`run`](Self::run) and [`run_all`](Self::run_all). Without `on_violation`,
     /// no further seed is started after a violation.
-    ///
-    /// The callbacks are `dyn` for speed. A generic function would be compiled as part of its
-    /// caller, the crate `cli`, which is usually built without optimisation.
     fn run_on_threads(
         &self,
         seeds: Range<u64>,

@@ -122,20 +122,9 @@ pub enum BackupReadError {
 /// If the store or the output fails, or if the revision was compacted.
 pub fn export<W: Write>(
     store: &dyn Metastorage,
-    mut output: W,
+    output: W,
     mut on_entry: impl FnMut(Revision, &Entry),
 ) -> Result<(BackupSummary, W), WriteError> {
-    let summary = write_entries(store, &mut output, &mut on_entry)?;
-    Ok((summary, output))
-}
-
-/// The body of [`export`]. A generic function would be compiled in the calling crate, which may be
-/// built without optimisation, so this one takes trait objects.
-fn write_entries(
-    store: &dyn Metastorage,
-    output: &mut dyn Write,
-    on_entry: &mut dyn FnMut(Revision, &Entry),
-) -> Result<BackupSummary, WriteError> {
     let revision = store.revision()?;
     store.sync()?;
     let mut writer = BackupWriter::new(output, revision)?;
@@ -147,7 +136,7 @@ fn write_entries(
     loop {
         let page = store.range(&range).map_err(with_restore_advice)?;
         let Some(last) = page.last() else {
-            return writer.finish().map(|(summary, _)| summary);
+            return writer.finish();
         };
         range.start = [&*last.key, &[0]].concat();
         for entry in &page {
@@ -264,8 +253,6 @@ impl<W: Write> BackupWriter<W> {
 
 /// Reads a backup and validates it completely. The input is not trusted.
 pub struct BackupReader<'a> {
-    /// Boxed, because a generic reader would be compiled in the calling crate, which may be built
-    /// without optimisation.
     input: Box<dyn Read + 'a>,
     /// Number of bytes read.
     offset: u64,

@@ -4,9 +4,7 @@ use std::io::{self, Write};
 
 use leasehold_format::model::lease::{Lease, LeaseState};
 use schemars::JsonSchema;
-use serde::ser::Error as _;
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::value::{RawValue, to_raw_value};
+use serde::{Deserialize, Serialize};
 
 /// A lease and its state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -20,20 +18,6 @@ pub struct LeaseEntry {
     pub changed: Option<u64>,
     /// The lease.
     pub lease: Lease,
-}
-
-/// Serializes entries as a JSON array, for `#[serde(serialize_with)]`. It works only with a
-/// serializer of `serde_json`.
-///
-/// # Errors
-/// If the serializer fails.
-pub fn serialize<S: Serializer>(entries: &[LeaseEntry], to: S) -> Result<S::Ok, S::Error> {
-    to_array(entries).map_err(S::Error::custom)?.serialize(to)
-}
-
-/// The work of [`serialize`]. It is not generic, so that it is compiled in this crate.
-fn to_array(entries: &[LeaseEntry]) -> serde_json::Result<Box<RawValue>> {
-    to_raw_value(entries)
 }
 
 /// Writes the entries as elements of a JSON array, each on a new line.

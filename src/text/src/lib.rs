@@ -6,10 +6,6 @@
 //! [`lease_entries`], [`size_records`] as CSV and JSON, and a [`key_list`]. [`wrap`] breaks
 //! paragraphs into lines, [`line_reader`] reads lines, and [`characters`] finds the line of an
 //! error.
-//!
-//! The commands and the HTTP server are compiled with little optimisation, which is too slow for a
-//! million rows. So the functions that do the work here are not generic: generic code is compiled
-//! in the crate that calls it.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -8,7 +8,6 @@ use std::num::NonZero;
 
 use clap::Args;
 use leasehold_daemon::live_event::LeaseInfo;
-use leasehold_daemon::server::api::client_json::{self, WatchEvent};
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
 use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
@@ -16,7 +15,9 @@ use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::sizes::SizeRequest;
+use leasehold_text::lease_entries;
 use leasehold_text::time::PastTime;
+use serde::Deserialize;
 
 use crate::args::parse_revision;
 use crate::input::read_line;
@@ -110,7 +111,7 @@ impl Leases {
             }
             return print_with(|out| {
                 if self.json {
-                    client_json::write_leases(out, &listing)
+                    print_json(out, &listing)
                 } else {
                     print_listing(out, &listing, self.wide)?;
                     print_time(
@@ -265,6 +266,22 @@ fn read_all(
     read_rest(read_page(None)?)
 }
 
+/// Prints the response of `GET /v1/leases` without `next`, and with one lease per line.
+fn print_json(out: &mut dyn Write, listing: &api::Leases) -> io::Result<()> {
+    let api::Leases { revision, time, .. } = listing;
+    write!(
+        out,
+        "{{\"revision\":{revision},\"time\":{time},\"leases\":["
+    )?;
+    lease_entries::write_elements(out, &listing.leases)?;
+    out.write_all(b"\n]")?;
+    if let Some(doubt) = &listing.doubt {
+        out.write_all(b",\"doubt\":")?;
+        serde_json::to_writer(&mut *out, doubt)?;
+    }
+    out.write_all(b"}\n")
+}
+
 fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
     let max_rows = if stdout_is_terminal() {
         MAX_TERMINAL_ROWS
@@ -366,6 +383,24 @@ fn describe_past_time(out: &mut impl Write, time: ClusterTime, revision: u64) ->
     writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
 
+/// The events of `/v1/events` that `leases --watch` prints.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+enum WatchEvent {
+    /// A lease was accepted.
+    Elected(LeaseInfo),
+    /// An accepted lease has ended.
+    Expired(LeaseInfo),
+    /// The client has read the stream too slowly.
+    Lagged {
+        /// Number of skipped events.
+        lost: u64,
+    },
+    /// Any other event.
+    #[serde(other)]
+    Other,
+}
+
 impl Leases {
     /// Prints lease events until interrupted. Fails when the instance ends or sends nothing more.
     fn follow(&self, client: &Client) -> Result<(), CommandError> {
@@ -384,7 +419,7 @@ impl Leases {
             let Some(data) = line.trim_end().strip_prefix("data: ") else {
                 continue;
             };
-            let event = client_json::parse_event(data).map_err(|error| failed(&error))?;
+            let event = serde_json::from_str(data).map_err(|error| failed(&error))?;
             let (name, change) = match event {
                 WatchEvent::Elected(change) => ("elected", change),
                 WatchEvent::Expired(change) => ("expired", change),

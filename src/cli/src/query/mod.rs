@@ -106,7 +106,7 @@ impl Source {
     /// store, with the same code that the HTTP server uses.
     pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
         match self {
-            Self::Instance(client) => client.get_with(&query.path(), query, Q::parse_answer),
+            Self::Instance(client) => client.get_with(&query.path(), query),
             Self::Store(store) => Ok(query.answer(&**store)?),
         }
     }
@@ -591,23 +591,21 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<T, CommandError> {
-        self.get_with(path, &query, |body| serde_json::from_slice(body))
+        self.get_with(path, &query)
     }
 
-    /// Gets a JSON document, and reads it with `parse`. For a large document, pass a parser from a
-    /// crate that is compiled with optimisations, so that the parsing is fast.
-    pub(crate) fn get_with<T>(
+    /// Gets a JSON document, with the fields of `query` as the parameters of the URL.
+    fn get_with<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &impl Serialize,
-        parse: fn(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T, CommandError> {
         let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
         let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
         let response =
             self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
         let body = self.read_body(response)?;
-        parse(&body).map_err(|error| {
+        serde_json::from_slice(&body).map_err(|error| {
             failed(&format!(
                 "this is not `leasehold run` or `leasehold driver` of this release: check that the URL is not \
                  that of a node ({path}: {})",

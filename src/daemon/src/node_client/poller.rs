@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use leasehold_embed::BoxFuture;
 use leasehold_embed::http_client::HttpError;
 use leasehold_embed::statistics::{KEY_STATISTICS, TableSummary, Windows};
 use leasehold_format::model::group_map::GroupMap;
@@ -110,11 +109,7 @@ impl StatisticsPoller {
     }
 
     /// Runs until it is dropped.
-    pub fn run(self) -> BoxFuture<'static, ()> {
-        Box::pin(self.poll_windows())
-    }
-
-    async fn poll_windows(mut self) {
+    pub async fn run(mut self) {
         loop {
             let time = self.context.directory.view.status().cluster_time();
             // Any other window is requested, not only a later one, because cluster time goes back

@@ -77,16 +77,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves requests until `shutdown` completes, then waits briefly for requests in progress.
 /// Does not wait for upgraded connections.
-pub(crate) fn serve_connections(
-    listener: TcpListener,
-    tls: Tls,
-    router: Router,
-    shutdown: BoxFuture<'_, ()>,
-) -> BoxFuture<'_, ()> {
-    Box::pin(accept_connections(listener, tls, router, shutdown))
-}
-
-async fn accept_connections(
+pub(crate) async fn serve_connections(
     listener: TcpListener,
     tls: Tls,
     router: Router,

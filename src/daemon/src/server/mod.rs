@@ -35,15 +35,7 @@ use crate::server::connections::{SHUTDOWN_TIMEOUT, serve_connections};
 /// Serves requests until `shutdown` completes. Then closes event streams, and waits briefly
 /// for other requests. The event loop should have ended, because it closes the connections to
 /// nodes.
-pub fn serve(
-    listener: TcpListener,
-    service: Service,
-    shutdown: BoxFuture<'static, ()>,
-) -> BoxFuture<'static, ()> {
-    Box::pin(serve_until(listener, service, shutdown))
-}
-
-async fn serve_until(listener: TcpListener, service: Service, shutdown: BoxFuture<'static, ()>) {
+pub async fn serve(listener: TcpListener, service: Service, shutdown: BoxFuture<'static, ()>) {
     let (stop, signal) = ShutdownSignal::new();
     let tls = service.access.tls.clone();
     let app = App::new(service, signal);

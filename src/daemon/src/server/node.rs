@@ -13,7 +13,6 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::post;
-use leasehold_embed::BoxFuture;
 use leasehold_embed::embedded::{EmbeddedNode, Route};
 use leasehold_embed::handle::NodeHandle;
 use leasehold_embed::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
@@ -75,7 +74,7 @@ impl FromRef<NodeService> for Option<EmbeddedNode> {
 }
 
 /// Serves requests until the future is dropped.
-pub fn serve(listener: TcpListener, service: NodeService) -> BoxFuture<'static, ()> {
+pub async fn serve(listener: TcpListener, service: NodeService) {
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
     let routes = route_methods(&memory)
@@ -88,7 +87,7 @@ pub fn serve(listener: TcpListener, service: NodeService) -> BoxFuture<'static, 
         .with_state(service);
     let tls = access.tls.clone();
     let router = with_layers(routes, access, memory, RequestMetrics::default());
-    serve_connections(listener, tls, router, Box::pin(pending()))
+    serve_connections(listener, tls, router, Box::pin(pending())).await;
 }
 
 /// All routes, with their descriptions for `/openapi.json`.

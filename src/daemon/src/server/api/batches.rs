@@ -69,10 +69,6 @@ impl StoreQuery for BatchesQuery {
         "/v1/batches".to_owned()
     }
 
-    fn parse_answer(body: &[u8]) -> serde_json::Result<Batches> {
-        serde_json::from_slice(body)
-    }
-
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
         let (since, until) = resolve_time_range(store, self.since, self.until)?;
         let (rows, next) = if let (Some(since), None) = (since, self.last) {

@@ -63,10 +63,6 @@ impl StoreQuery for LeasesQuery {
         "/v1/leases".to_owned()
     }
 
-    fn parse_answer(body: &[u8]) -> serde_json::Result<Leases> {
-        serde_json::from_slice(body)
-    }
-
     fn answer(&self, store: &dyn Metastorage) -> Result<Leases, ApiError> {
         let at = self.revision.map(NonZero::get);
         if let Some(moment) = self.moment() {

@@ -5,7 +5,6 @@
 
 pub(super) mod backup;
 pub mod batches;
-pub mod client_json;
 pub(super) mod connect;
 pub mod leases;
 pub(super) mod load;
@@ -35,7 +34,6 @@ use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::SizeSummary;
 use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
-use leasehold_text::lease_entries;
 pub use leasehold_text::lease_entries::LeaseEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -148,7 +146,6 @@ pub struct Leases {
     /// Cluster time to which the states refer.
     pub time: u64,
     /// Leases, ordered by group id.
-    #[serde(serialize_with = "lease_entries::serialize")]
     pub leases: Vec<LeaseEntry>,
     /// The value of `after` for the next page, which then shows the same revision. Null on the
     /// last page.

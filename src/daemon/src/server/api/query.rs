@@ -22,13 +22,6 @@ pub trait StoreQuery: Serialize {
 
     /// Reads the answer. May block.
     fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
-
-    /// Parses the body of the response. This default is generic, so it is compiled in the crate
-    /// `cli`, without optimisation. A query with a large answer therefore overrides it with the
-    /// same code.
-    fn parse_answer(body: &[u8]) -> serde_json::Result<Self::Answer> {
-        serde_json::from_slice(body)
-    }
 }
 
 /// The absolute times of the parameters `since` and `until`. Reads the store only if one of them is

@@ -98,10 +98,6 @@ impl StoreQuery for TableSizesQuery {
         "/v1/sizes/tables".to_owned()
     }
 
-    fn parse_answer(body: &[u8]) -> serde_json::Result<TableSizes> {
-        serde_json::from_slice(body)
-    }
-
     fn answer(&self, store: &dyn Metastorage) -> Result<TableSizes, ApiError> {
         let state = records::read(store, self.revision)?.ok_or_else(|| match self.revision {
             Some(revision) => {
