@@ -15,7 +15,6 @@
 //! up. Nodes normally connect to the driver. When the simulator imitates Ignite, they watch the
 //! store instead, and the owner delivers their messages.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +43,7 @@ use leasehold_metadata::records::request::StoreReply;
 
 use crate::clock::{ClockState, DriverClock};
 use crate::member_changes::MemberChanges;
-use crate::membership::{Member, Membership};
+use crate::membership::{Members, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::placement::{PlacementConfig, PlacementDriver};
 use crate::record_sync::{RecordSync, SyncOutput};
@@ -350,7 +349,7 @@ impl Driver {
 
     /// The nodes that have connected to this driver, with their last heartbeats. This includes
     /// nodes that have gone down since.
-    pub fn members(&self) -> &BTreeMap<NodeName, Member> {
+    pub fn members(&self) -> &Members {
         self.membership.members()
     }
 

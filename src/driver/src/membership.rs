@@ -10,13 +10,14 @@
 //! describes the further steps. Each driver, active or not, keeps this state in memory. The stored
 //! list of members is changed in `member_changes.rs`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
+use rustc_hash::FxBuildHasher;
 
 /// What a driver knows about the node process that has most recently connected under a name.
 #[derive(Clone, Copy, Debug)]
@@ -78,11 +79,15 @@ impl Member {
     }
 }
 
+/// The members that a driver knows, sorted by name. Each heartbeat looks one of them up, so this is
+/// a hash map that keeps its order.
+pub type Members = IndexMap<NodeName, Member, FxBuildHasher>;
+
 /// The failure detector of a driver. It knows all nodes that have connected, and which of them are
 /// up.
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
-    members: BTreeMap<NodeName, Member>,
+    members: Members,
     /// The nodes that have come up (`true`) or gone down (`false`) since the last call of
     /// [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
@@ -96,7 +101,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn members(&self) -> &BTreeMap<NodeName, Member> {
+    pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
@@ -151,11 +156,12 @@ impl Membership {
             heard_at: now,
             is_status_outdated: false,
         };
-        // `get_mut` is tried first, because `entry` needs a clone of the name, and this runs for
-        // each heartbeat.
         let member = match self.members.get_mut(&node.name) {
             Some(member) => member,
-            None => self.members.entry(node.name.clone()).or_insert(new),
+            None => {
+                let (index, _) = self.members.insert_sorted(node.name.clone(), new);
+                &mut self.members[index]
+            }
         };
         // The node has restarted. If that took less than the detection time, its old incarnation
         // still counts as up, and must go down here so that its leases end. See the test
@@ -193,7 +199,7 @@ impl Membership {
                 self.record_leaving(now, &Incarnation { name, id });
             }
             None => {
-                self.members.remove(name);
+                self.members.shift_remove(name);
             }
         }
     }

@@ -8,11 +8,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use leasehold_format::model::identity::{ClusterIdentity, IdentityMismatch};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
 use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration};
 use leasehold_injected_bugs::inject;
+use rustc_hash::FxBuildHasher;
 use thiserror::Error;
 
 use crate::config::ConnectionConfig;
@@ -53,7 +55,7 @@ pub struct Endpoint {
     /// sets this while its clock may have stood still, for example in a frozen machine.
     is_time_withheld: bool,
     latest: Option<PublishedLeases>,
-    connections: BTreeMap<ConnectionId, DriverConnection>,
+    connections: IndexMap<ConnectionId, DriverConnection, FxBuildHasher>,
     /// Traffic of connections that were removed.
     closed_counts: TrafficCounts,
     /// Each node that has connected, even if it is disconnected now, until
@@ -101,7 +103,7 @@ impl Endpoint {
             active: false,
             is_time_withheld: false,
             latest: None,
-            connections: BTreeMap::new(),
+            connections: IndexMap::default(),
             closed_counts: TrafficCounts::default(),
             peers: BTreeMap::new(),
             processes: BTreeMap::new(),
@@ -471,7 +473,7 @@ impl Endpoint {
 
     /// Removes a connection. Returns the node, if it is known, and why the connection was closed.
     pub fn remove_connection(&mut self, id: ConnectionId) -> Option<(Option<Hello>, CloseReason)> {
-        let mut connection = self.connections.remove(&id)?;
+        let mut connection = self.connections.shift_remove(&id)?;
         add_traffic(&connection, &mut self.closed_counts);
         connection.inner.cancel(CloseReason::Lost);
         let reason = connection.inner.close_reason().cloned();

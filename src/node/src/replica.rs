@@ -248,15 +248,9 @@ impl Replica {
         self.right.served_row(group, physical).is_some()
     }
 
-    /// The number of leases under which the node may serve now. This is cheap, because it uses the
-    /// counts that the batch keeps, and does not look at each lease.
+    /// The number of leases under which the node may serve now.
     pub(crate) fn served_count(&self, physical: ClusterTime) -> u64 {
-        let time = self.time(physical);
-        let valid = self
-            .batch()
-            .accepted_counts()
-            .filter(|(id, expiration, _)| *id == self.incarnation.id && time < *expiration);
-        valid.map(|(.., count)| count as u64).sum()
+        self.right.served_count(physical)
     }
 
     /// Begins a request if the node may serve its group, and returns the lease. Until the caller

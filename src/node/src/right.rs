@@ -91,6 +91,14 @@ impl Right {
         &self.batch
     }
 
+    /// The number of leases under which the node may serve now. This is cheap, because it does not
+    /// look at each lease.
+    pub(crate) fn served_count(&self, physical: ClusterTime) -> u64 {
+        let time = self.time(physical);
+        self.expirations
+            .count(&self.batch, |expiration| time < expiration)
+    }
+
     /// The time with which the node compares expirations. It is `physical`, the node's estimate of
     /// cluster time, unless the node has already seen or issued a later timestamp.
     #[inline]

@@ -38,6 +38,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
@@ -45,6 +46,7 @@ use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedD
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
+use rustc_hash::FxBuildHasher;
 
 /// A node's clock counts as wrong for this long after the last message that showed the error.
 const WRONG_CLOCK_DURATION: Duration = Duration::from_secs(5);
@@ -80,7 +82,7 @@ pub(crate) struct NodeHealth {
     /// had failed recently.
     inherited_distrust: BTreeMap<NodeName, LocalTime>,
     /// For each node that is up, whether its reports arrive and show valid leases.
-    progress: BTreeMap<NodeId, Progress>,
+    progress: IndexMap<NodeId, Progress, FxBuildHasher>,
     /// The [`Progress`] of the nodes that went down shortly after reporting expired leases, each
     /// with the time at which it went down. A node gets its entry back if it returns within a
     /// lease interval.
@@ -378,6 +380,7 @@ impl NodeHealth {
             None => self.progress.get(&id).copied().unwrap_or_default(),
         };
         self.progress = new.nodes().map(|node| (node.id, known(node.id))).collect();
+        self.progress.sort_unstable_keys();
 
         for node in old.nodes() {
             if new.is_leaving(&node) {

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
+use rustc_hash::FxBuildHasher;
 
 use crate::catalog::rules::Rules;
 use crate::catalog::timings::Timings;
@@ -175,7 +177,8 @@ pub struct Evidence {
     /// went back.
     pub(super) loss_proven_at: Option<ClusterTime>,
     pub(super) activated_at: Option<ClusterTime>,
-    nodes: BTreeMap<NodeId, NodeEvidence>,
+    /// Sorted by id.
+    nodes: IndexMap<NodeId, NodeEvidence, FxBuildHasher>,
     /// For each node that has left the topology and not returned, by name: the id that it had
     /// last.
     absent: BTreeMap<NodeName, NodeId>,
@@ -194,7 +197,7 @@ impl Evidence {
             writes_lost_at: None,
             loss_proven_at: None,
             activated_at: None,
-            nodes: BTreeMap::new(),
+            nodes: IndexMap::default(),
             absent: BTreeMap::new(),
             states: VecDeque::from([(ClusterTime::ZERO, DriverActivity::Inactive)]),
         }
@@ -205,7 +208,11 @@ impl Evidence {
     }
 
     pub(super) fn node_mut(&mut self, id: NodeId) -> &mut NodeEvidence {
-        self.nodes.entry(id).or_default()
+        let index = self.nodes.get_index_of(&id).unwrap_or_else(|| {
+            let (index, _) = self.nodes.insert_sorted(id, NodeEvidence::default());
+            index
+        });
+        &mut self.nodes[index]
     }
 
     /// The last batch that each node has reported. A batch is left out if it expires too late for a

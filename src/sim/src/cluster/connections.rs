@@ -8,12 +8,14 @@
 //! is no *room* for more. Each end is closed separately, so one process can still use a connection
 //! that the other has closed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use indexmap::IndexMap;
 use leasehold_exchange::endpoint::ConnectionId;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_scenario::{Process, RETRANSMIT_DELAY};
 use rand::RngExt;
+use rustc_hash::FxBuildHasher;
 
 use crate::cluster::context::Context;
 use crate::cluster::event::ConnectionEvent;
@@ -22,9 +24,9 @@ use crate::cluster::network::Network;
 /// All connections between nodes and drivers that are still open at one end or at both.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: IndexMap<ConnectionId, Connection, FxBuildHasher>,
     /// The connections that are open at the node's end, by index of the node and of the driver.
-    at_nodes: BTreeMap<(usize, usize), ConnectionId>,
+    at_nodes: IndexMap<(usize, usize), ConnectionId, FxBuildHasher>,
     last_id: ConnectionId,
 }
 
@@ -217,13 +219,14 @@ impl Connections {
             return;
         };
         if let Process::Node(_) = at {
-            self.at_nodes.remove(&(connection.node, connection.driver));
+            self.at_nodes
+                .swap_remove(&(connection.node, connection.driver));
         }
         connection.channel_mut(at).is_closed = true;
         let peer = connection.peer(at);
         let channel = connection.channel(peer);
         if channel.is_closed {
-            self.connections.remove(&id);
+            self.connections.shift_remove(&id);
         } else if channel.waiting.is_empty() && !network.is_cut(at, peer) {
             let detected_at = channel.last_arrival.max(ctx.now + ctx.draw_delay());
             ctx.schedule_on_connection(

@@ -234,13 +234,9 @@ impl KnownLeases {
     }
 
     fn served_count(&self) -> u64 {
-        let served = self
-            .batch
-            .accepted_counts()
-            .filter(|(holder, expiration, _)| {
-                Some(*holder) == self.id && expiration.time() > self.physical()
-            });
-        served.map(|(.., count)| count as u64).sum()
+        self.expirations.count(&self.batch, |expiration| {
+            expiration.time() > self.physical()
+        })
     }
 
     fn set(&mut self, now: ClusterTime, node: Option<NodeLeases<'_>>) {
