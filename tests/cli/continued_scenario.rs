@@ -100,7 +100,7 @@ fn assert_same_result(folder: &Path) {
             (record.version().number, members),
             (record.tables, record.pinned, record.settings.chosen),
             (progress.position, progress.executed, progress.turns),
-            (progress.upcoming, progress.crashed),
+            (progress.unstarted, progress.upcoming, progress.crashed),
         )
     });
     assert_eq!(whole, split);
@@ -134,6 +134,40 @@ fn operation_after_the_stop_runs_in_the_next_run() {
     assert_has(&later, "at 4m (it ended at 4m), after 1 operation");
     assert_has(&later, "no outage");
     assert_has(&run(path, "my.toml --end-operations"), "There was 1 outage");
+}
+
+/// A scenario with this number of harmless operations between 10 s and 50 s, latest first.
+fn many_operations(count: u64, fields: &str) -> String {
+    let operation = |index| {
+        let at = 10_000 + index * 40_000 / count;
+        format!(
+            "[[operation]]\nat = '{at}ms'\ndo = 'slow-link'\ndelay = '1ms'\nfor = '1ms'\n{fields}\n"
+        )
+    };
+    (0..count).rev().map(operation).collect()
+}
+
+#[test]
+fn progress_of_a_long_scenario_is_small_and_loses_no_operation() {
+    let folder = folder_with(&many_operations(1_000, ""));
+    let path = folder.path();
+    run(path, "my.toml --for 20s");
+    let stored = open(path, "leasehold-data").get(PROGRESS_KEY, None);
+    assert!(stored.unwrap().unwrap().value.len() < 500);
+    assert_eq!(progress(path, "leasehold-data").executed, 250);
+    run(path, "--for 1m");
+    assert_eq!(progress(path, "leasehold-data").executed, 1_000);
+}
+
+#[test]
+fn operations_without_an_effect_between_them_share_a_write_of_the_progress() {
+    let folder = folder_with(&many_operations(1_000, "every = '1h'"));
+    let path = folder.path();
+    run(path, "my.toml --for 1m");
+    assert_eq!(progress(path, "leasehold-data").executed, 1_000);
+    let stored = open(path, "leasehold-data").get(PROGRESS_KEY, None);
+    let writes = stored.unwrap().unwrap().version;
+    assert!(writes < 200, "{writes}");
 }
 
 /// The scenario `month` in 30 minutes: a day becomes a minute, and the frequent operations come

@@ -23,7 +23,7 @@ fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(all).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let releases: Vec<_> = paths.filter(|path| path.is_dir()).collect();
-    assert!(releases.len() >= 8, "{releases:?}");
+    assert!(releases.len() >= 9, "{releases:?}");
     releases
 }
 
@@ -153,6 +153,19 @@ fn stored_operations_repeat_without_naming_their_scenario() {
 }
 
 #[test]
+fn each_remaining_operation_of_a_stopped_scenario_runs_once() {
+    let mut count = 0;
+    for (_, restored) in Restored::of_each_release("halfway") {
+        let tables = || restored.ask("leases")["leases"].as_array().unwrap().len();
+        assert_eq!(tables(), restored.expected["tables"]);
+        restored.succeed(RUN);
+        assert_eq!(tables(), restored.expected["tables_at_end"]);
+        count += 1;
+    }
+    assert_eq!(count, 2);
+}
+
+#[test]
 fn largest_batches_and_slow_commits_are_kept() {
     let (_, restored) = Restored::of_each_release("peaks").next().unwrap();
     restored.succeed("verify --data d");
@@ -212,7 +225,7 @@ fn stored_scenario_has_known_json() {
     let progress = json!({
         "position": 1, "time": 2, "pause": 3, "had_active_driver": true, "has_stopped": true,
         "executed": 4, "turns": 5, "ends": {"6": 7, "8": null}, "crashed": ["node1"],
-        "upcoming": [{"operation": 9, "position": 10}],
+        "unstarted": 17, "upcoming": [{"operation": 9, "position": 10}],
         "waiting": [{"operation": 11, "position": 12}],
         "commands": [{"operation": 13, "id": 14, "change": {"node": ["drain", "node2"]}}],
         "distrusted": [{"name": "node3", "until": 15}],

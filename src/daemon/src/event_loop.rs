@@ -30,7 +30,7 @@ use crate::DaemonError;
 use crate::clock::{ScaledClock, Speed, driver_time};
 use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
 use crate::compaction_monitor::CompactionMonitor;
-use crate::event::{DaemonEvent, DaemonOutput};
+use crate::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use crate::sample_recorder::SampleRecorder;
 use crate::state_machine::{Recovered, StateMachine};
 use crate::store_client::{CallTiming, CompletedCall, OpenStore, StoreClient, StoreEvent};
@@ -217,6 +217,9 @@ impl EventLoop {
                 Some(_) => RETRY_DELAY,
                 None => self.clock.time_until(due),
             };
+            if !timeout.is_zero() {
+                self.store_progress();
+            }
             self.view.on_wait(timeout);
             let command = receive(commands, timeout);
             let has_stalled = self.catch_up_with_clock(due);
@@ -232,7 +235,6 @@ impl EventLoop {
                 return Ok(());
             }
             if let Some(call) = self.refused_call.take() {
-                self.store_progress();
                 self.send_store_call(call)?;
             } else if has_command && !timeout.is_zero() {
                 // The command has arrived before the next event was due.
@@ -349,7 +351,19 @@ impl EventLoop {
     }
 
     fn apply_outputs(&mut self, outputs: Vec<DaemonOutput>) -> Result<(), DaemonError> {
-        self.store_progress();
+        // Operations that follow each other without an effect in between share one write of the
+        // progress.
+        let is_operation = |output: &DaemonOutput| {
+            matches!(
+                output,
+                DaemonOutput::Event(DaemonEvent::Local(
+                    LocalClusterEvent::OperationExecuted { .. }
+                ))
+            )
+        };
+        if !outputs.iter().all(is_operation) {
+            self.store_progress();
+        }
         // If the store fails, the status says so, and the outages stay in memory for the next try.
         let _ = self.machine.store_outages(&*self.progress_store, false);
         for output in outputs {

@@ -102,8 +102,8 @@ pub trait StateMachine: Send {
     -> Vec<DaemonOutput>;
 
     /// Stores how far a simulation has come in its scenario, if that has changed or the run
-    /// `has_stopped`. The event loop calls this before it carries out outputs, so the progress is
-    /// stored before the effects of an operation. May block.
+    /// `has_stopped`. The event loop calls this before it waits and before it carries out outputs,
+    /// so the progress is stored before the effects of an operation. May block.
     ///
     /// # Errors
     /// If the store fails. The next call then tries again.

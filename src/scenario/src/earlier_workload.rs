@@ -65,7 +65,9 @@ fn progress_at(scenario: &Scenario, started_at: ClusterTime, time: ClusterTime) 
     };
     let position = progress.position;
     progress.waiting.retain(|next| next.position >= position);
-    for mut next in std::mem::take(&mut progress.upcoming) {
+    let first_runs = progress.next_runs(scenario);
+    progress.unstarted = 0;
+    for mut next in first_runs {
         let operation = &scenario.operations[next.operation];
         let overdue = position.saturating_sub(next.position);
         let runs = match operation.every {

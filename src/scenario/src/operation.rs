@@ -401,7 +401,8 @@ pub enum Trigger {
 
 impl Trigger {
     /// All events.
-    pub(crate) const ALL: [Self; 8] = [
+    #[doc(hidden)]
+    pub const ALL: [Self; 8] = [
         Self::Takeover,
         Self::Active,
         Self::Write,

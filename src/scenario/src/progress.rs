@@ -18,7 +18,7 @@ use crate::{Operation, Scenario};
 /// What a scenario has done, and what it does next. An operation is named by its index in the
 /// scenario.
 ///
-/// `leasehold run` stores the progress after each operation, before any effect of that operation
+/// `leasehold run` stores the progress after an operation, before any effect of that operation
 /// reaches the store. A crash loses only the latest writes, so the store never has an effect of an
 /// operation that its progress still lists as upcoming.
 ///
@@ -45,7 +45,13 @@ pub struct Progress {
     /// Operations that name no node take the nodes in turn. This counts them, and so says which
     /// node is next.
     pub turns: usize,
-    /// The next run of each operation. Those with the same position run in the order of this list.
+    /// Number of operations with a fixed time that have never run, and are not in `upcoming`. They
+    /// are the latest ones of the scenario. Counting them keeps the progress small, however long
+    /// the scenario is.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unstarted: usize,
+    /// The next run of each operation that has repeated or was triggered. Earlier releases list
+    /// the first runs here too.
     pub upcoming: Vec<NextRun>,
     /// The operations that wait for an event (`on`), each with the position at which it begins to
     /// wait.
@@ -112,28 +118,33 @@ pub struct SentCommand {
 impl Progress {
     /// The progress of a scenario that starts at a cluster time.
     pub fn new(scenario: &Scenario, time: ClusterTime) -> Self {
-        let mut progress = Self {
+        Self {
             time,
+            unstarted: timed_first_runs(scenario).len(),
+            waiting: first_runs(scenario, |operation| operation.on.is_some()).collect(),
             ..Self::default()
-        };
-        // If the cluster begins with leases, an operation at time 0 is delayed by a microsecond, so
-        // that the nodes serve these leases first.
-        let earliest = if scenario.initial_state.is_some() {
-            MICROSECOND
-        } else {
-            Duration::ZERO
-        };
-        for (index, operation) in scenario.operations.iter().enumerate() {
-            let next = NextRun {
-                operation: index,
-                position: operation.at.floor_micros().max(earliest),
-            };
-            match operation.on {
-                Some(_) => progress.waiting.push(next),
-                None => progress.upcoming.push(next),
-            }
         }
-        progress
+    }
+
+    /// The next run of each operation that has a time. Runs with the same position happen in this
+    /// order.
+    pub fn next_runs(&self, scenario: &Scenario) -> Vec<NextRun> {
+        let mut runs = timed_first_runs(scenario);
+        runs.drain(..runs.len().saturating_sub(self.unstarted));
+        if let Some(heal) = scenario.heal {
+            runs.retain(|next| next.position <= heal.floor_micros());
+        }
+        runs.extend(&self.upcoming);
+        runs
+    }
+
+    /// Removes the next run of an operation, because that run is due now.
+    pub fn remove_next_run(&mut self, operation: usize) {
+        let mut listed = self.upcoming.iter();
+        match listed.position(|next| next.operation == operation) {
+            Some(index) => drop(self.upcoming.remove(index)),
+            None => self.unstarted = self.unstarted.saturating_sub(1),
+        }
     }
 
     /// The position at a cluster time that is not before [`time`](Self::time).
@@ -164,11 +175,13 @@ impl Progress {
         next.map(|next| next.operation)
             .chain(self.commands.iter().map(|command| command.operation))
             .all(|index| index < scenario.operations.len())
+            && self.unstarted <= timed_first_runs(scenario).len()
     }
 
     /// The operations that will run again, or for the first time.
     pub(crate) fn remaining(&self, scenario: &Scenario) -> Vec<Operation> {
-        let next = self.upcoming.iter().chain(&self.waiting);
+        let timed = self.next_runs(scenario);
+        let next = timed.iter().chain(&self.waiting);
         next.filter_map(|next| scenario.operations.get(next.operation).cloned())
             .collect()
     }
@@ -198,11 +211,13 @@ impl Progress {
                 self.waiting.clear();
             }
         }
+        let next_runs = self.next_runs(scenario);
+        let first_due = next_runs.iter().map(|next| next.position).min();
         if !self.has_stopped {
             // The last run was killed, so we estimate its position from the stored time. That time
             // comes from a driver's clock, which can be ahead. But the run can't have passed its
             // next operation or `heal`, because it would have stored its progress there.
-            let due = self.upcoming.iter().map(|next| next.position);
+            let due = first_due.into_iter();
             let due = due.chain(heal.filter(|heal| *heal > self.position));
             self.position = due.fold(self.position_at(time), Duration::min);
         }
@@ -213,7 +228,6 @@ impl Progress {
         let timings = &scenario.timings;
         let start = timings.takeover + timings.renewal_interval();
         let ready_at = self.position.saturating_add(start);
-        let first_due = self.upcoming.iter().map(|next| next.position).min();
         self.pause = first_due.map_or(Duration::ZERO, |due| {
             ready_at.saturating_sub(due.max(self.position))
         });
@@ -234,6 +248,38 @@ impl Progress {
             .map(|operation| operation.description);
         scheduled.chain(requested).collect()
     }
+}
+
+/// The first run of each selected operation, in the order of the scenario.
+fn first_runs(
+    scenario: &Scenario,
+    is_selected: fn(&Operation) -> bool,
+) -> impl Iterator<Item = NextRun> {
+    // If the cluster begins with leases, an operation at time 0 is delayed by a microsecond, so
+    // that the nodes serve these leases first.
+    let earliest = if scenario.initial_state.is_some() {
+        MICROSECOND
+    } else {
+        Duration::ZERO
+    };
+    let operations = scenario.operations.iter().enumerate();
+    operations
+        .filter(move |(_, operation)| is_selected(operation))
+        .map(move |(index, operation)| NextRun {
+            operation: index,
+            position: operation.at.floor_micros().max(earliest),
+        })
+}
+
+/// The first run of each operation that waits for no event, in the order in which they happen.
+fn timed_first_runs(scenario: &Scenario) -> Vec<NextRun> {
+    let mut runs: Vec<_> = first_runs(scenario, |operation| operation.on.is_none()).collect();
+    runs.sort_by_key(|next| next.position);
+    runs
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// The positions of [`Progress::ends`] as numbers of microseconds.

@@ -33,8 +33,8 @@ pub struct Assumptions {
     clock_offsets: Option<OffsetRange>,
     max_skew: Duration,
     drift_ppm: u64,
-    /// The faults and other operations that were executed so far. An operation that repeats is
-    /// listed only once.
+    /// The faults and other operations that were executed so far. Only their actions and the
+    /// processes that they name matter here, so each such combination is listed once.
     operations: Vec<Operation>,
     /// Whether a fault has frozen a machine, and the scenario also changes the wall clock of that
     /// machine. A process notices a freeze only by the jump of its wall clock, so it might then
@@ -140,7 +140,12 @@ impl Assumptions {
                 || (operation.action == Action::WrongClock
                     && may_lose_cluster_time(operation, earlier_operation));
         }
-        if !self.operations.contains(operation) {
+        let is_similar = |earlier: &Operation| {
+            earlier.action == operation.action
+                && earlier.node == operation.node
+                && earlier.target == operation.target
+        };
+        if !self.operations.iter().any(is_similar) {
             self.operations.push(operation.clone());
             let names = scenario.all_process_names();
             let mut others = scenario.operations.iter();
@@ -160,7 +165,7 @@ impl Assumptions {
         // While a driver's machine is frozen, its cluster time stands still and falls behind. That
         // breaks no assumption. So in a scenario with freezes, compare the wall clocks of the
         // drivers' machines, which a freeze does not affect.
-        let has_freeze = scenario.has_any(&[Action::FreezeDriver]);
+        let has_freeze = cluster.has_any(&[Action::FreezeDriver]);
         let active = cluster.drivers().iter().filter(|driver| driver.is_active());
         let drivers = active.filter_map(|driver| {
             if has_freeze {
@@ -169,8 +174,12 @@ impl Assumptions {
                 Some(driver.cluster_time(now)?.signed_duration_since(now))
             }
         });
-        let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());
-        for offset in drivers.chain(watchers.map(|node| node.clock.ahead(now))) {
+        let watchers = if scenario.rules().nodes_watch_store {
+            cluster.nodes()
+        } else {
+            &[]
+        };
+        for offset in drivers.chain(watchers.iter().map(|node| node.clock.ahead(now))) {
             let range = self.clock_offsets.get_or_insert(OffsetRange {
                 min: offset,
                 max: offset,

@@ -157,7 +157,7 @@ impl DriverWrites {
         // freezes, the checker therefore demands a wait only after a correspondingly longer time.
         // See the scenario `repeated-short-freezes`.
         let mut takeover = longest.takeover;
-        if scenario.has_any(&[Action::FreezeDriver]) {
+        if cluster.has_any(&[Action::FreezeDriver]) {
             takeover += longest.max_skew;
         }
         if cluster.drivers().len() == 1 {

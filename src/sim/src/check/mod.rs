@@ -696,7 +696,7 @@ impl Observer for Checker {
             // which another check would notice. The test
             // `corrupted_packets_are_detected_and_the_node_reconnects` reaches this.
             ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
-                if !cluster.scenario().has_any(&[Action::CorruptPackets]) =>
+                if !cluster.has_any(&[Action::CorruptPackets]) =>
             {
                 check_failed(
                     Invariant::NoFailure,

@@ -157,11 +157,7 @@ impl QuietCheck {
         counts.count(Invariant::RenewedInTime);
         let left = old.common_expiration().time() - write.time.time();
         // If the driver's clock can jump or drift, the renewal can slip to the following tick.
-        let ticks = 1 + u32::from(
-            cluster
-                .scenario()
-                .has_any(&[Action::DriftClock, Action::StepClock]),
-        );
+        let ticks = 1 + u32::from(cluster.has_any(&[Action::DriftClock, Action::StepClock]));
         if left + ticks * timings.tick > timings.lease_interval / 2 {
             return Ok(());
         }

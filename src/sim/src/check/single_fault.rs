@@ -178,11 +178,7 @@ impl SingleFaultCheck {
                 faults.works_with(fault_model.active) || !cluster.is_member(node.index)
             })
             && !cluster.has_armed_faults()
-            && !cluster.scenario().has_any(&[
-                Action::StepClock,
-                Action::DriftClock,
-                Action::WrongClock,
-            ])
+            && !cluster.has_any(&[Action::StepClock, Action::DriftClock, Action::WrongClock])
     }
 }
 

@@ -2,11 +2,12 @@
 //! the processes get a [`Context`] as an argument, so they can read the time, draw random numbers
 //! and schedule events without knowing the `Cluster`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
-use leasehold_scenario::Scenario;
+use leasehold_scenario::{Action, Scenario};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -23,6 +24,8 @@ pub(crate) struct Context {
     pub scenario: Scenario,
     /// The scenario at the start, without the later changes of its settings.
     pub first_scenario: Scenario,
+    /// The actions that occur among the scenario's operations.
+    pub actions: BTreeSet<Action>,
     pub started_at: ClusterTime,
     /// The true time of the event that is being handled. The clocks of the processes can differ
     /// from it.
@@ -40,7 +43,9 @@ impl Context {
     /// than that run did.
     pub(crate) fn new(scenario: Scenario, started_at: ClusterTime, salt: u64) -> Self {
         let seed = scenario.seed ^ salt.rotate_left(32);
+        let operations = scenario.operations.iter();
         Self {
+            actions: operations.map(|operation| operation.action).collect(),
             first_scenario: scenario.clone(),
             scenario,
             started_at,

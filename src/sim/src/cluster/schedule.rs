@@ -32,7 +32,7 @@ impl Cluster {
         for command in self.progress.commands.clone() {
             self.send_operation(command);
         }
-        for next in &self.progress.upcoming {
+        for next in self.progress.next_runs(&self.ctx.scenario) {
             let at = self.progress.time_at(next.position);
             self.ctx.schedule(at, Event::Operation(next.operation));
         }
@@ -61,6 +61,14 @@ impl Cluster {
                 running.distrust_until(node.name.clone(), driver.monotonic.read(now) + left);
             }
         }
+    }
+
+    /// Whether any operation of the scenario has one of these actions. The time of this call does
+    /// not grow with the number of operations.
+    pub(crate) fn has_any(&self, actions: &[Action]) -> bool {
+        actions
+            .iter()
+            .any(|action| self.ctx.actions.contains(action))
     }
 
     /// Whether some operation has never run, because the event that it waits for (`on` in the
@@ -112,17 +120,22 @@ impl Cluster {
     /// the operations whose event has just occurred. It looks for these events in `ctx.outputs`,
     /// from the index `first_output` on, because the earlier outputs have been looked at already.
     pub(super) fn trigger_operations(&mut self, first_output: usize) {
-        if self.progress.waiting.is_empty() || self.ctx.outputs.len() <= first_output {
+        if self.progress.waiting.is_empty() {
+            return;
+        }
+        let outputs = self.ctx.outputs.get(first_output..).unwrap_or_default();
+        let mut occurred = Trigger::ALL.to_vec();
+        occurred.retain(|trigger| outputs.iter().any(|output| is_trigger(*trigger, output)));
+        if occurred.is_empty() {
             return;
         }
         let position = self.progress.position_at(self.ctx.now);
         for next in std::mem::take(&mut self.progress.waiting) {
             let operation = &self.ctx.scenario.operations[next.operation];
-            let mut outputs = self.ctx.outputs.iter().skip(first_output);
             let is_due = next.position <= position
                 && operation
                     .on
-                    .is_some_and(|trigger| outputs.any(|output| is_trigger(trigger, output)));
+                    .is_some_and(|trigger| occurred.contains(&trigger));
             if is_due {
                 let delay = operation.after.unwrap_or_default().floor_micros();
                 self.schedule_operation(next.operation, position.saturating_add(delay));
@@ -146,9 +159,7 @@ impl Cluster {
     /// repeats. Both are recorded in `self.progress`, from which a stopped run can be continued.
     /// After the scenario's `heal`, no operation runs any more.
     pub(super) fn run_scheduled_operation(&mut self, index: usize) {
-        self.progress
-            .upcoming
-            .retain(|next| next.operation != index);
+        self.progress.remove_next_run(index);
         if self.healed_at.is_some() {
             return;
         }

@@ -337,12 +337,7 @@ impl StoreProcess {
     /// Records that all revisions up to `revision` are durable, so that a crash can't lose them.
     pub(crate) fn on_sync(&mut self, ctx: &Context, revision: Revision) {
         self.durable_revision = self.durable_revision.max(revision);
-        if ctx
-            .scenario
-            .operations
-            .iter()
-            .any(|operation| operation.action == Action::RestoreStore)
-        {
+        if ctx.actions.contains(&Action::RestoreStore) {
             self.synced.push_back((ctx.now, self.durable_revision));
             while self
                 .synced
