@@ -18,19 +18,28 @@ use leasehold_format::model::row::Row;
 use thiserror::Error;
 
 use crate::rounds::Rounds;
-use crate::timing::{Budget, Measurement, OnProgress, Timing, measure_in_order, task};
+use crate::timing::{Budget, MIN_ROUNDS, Measurement, OnProgress, Timing, measure_in_order, task};
 
 /// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that
 /// a 99th percentile needs.
 const MEASURING_TIME: Duration = Duration::from_secs(3);
 
+/// In a running cluster, a batch with more leases is measured in a single round. Its times vary
+/// little, because each is several milliseconds long.
+const MAX_LEASES_FOR_ROUNDS: usize = 200_000;
+
 /// The budget of a measurement in a running cluster. Only small batches get more than the minimum
 /// number of rounds.
-const SAMPLE_BUDGET: Budget = Budget {
-    time: Duration::from_millis(3),
-    heap_bytes: 128 << 20,
-    rounds: None,
-};
+fn sample_budget(batch: &LeaseBatch) -> Budget {
+    let is_large = batch.len() > MAX_LEASES_FOR_ROUNDS;
+    Budget {
+        time: Duration::from_millis(3),
+        min_rounds: if is_large { 1 } else { MIN_ROUNDS },
+        // With less room than the codecs need, their times would include page faults.
+        heap_bytes: (2 * size_of::<Row>() * batch.len()).max(128 << 20),
+        rounds: None,
+    }
+}
 
 type Encoder<'a> = Box<dyn FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a>;
 type Decoder<'a> = Box<dyn FnMut(&[u8]) -> Result<LeaseBatch, Box<dyn Error>> + 'a>;
@@ -235,7 +244,7 @@ impl CodecTimes {
     /// Measures as [`measure`](Self::measure) does, but with few rounds, for a process that has
     /// other work.
     pub fn sample(batch: &LeaseBatch, codecs: Vec<Codec<'_>>) -> Self {
-        Self::measure_within(batch, codecs, SAMPLE_BUDGET, &mut |_| {})
+        Self::measure_within(batch, codecs, sample_budget(batch), &mut |_| {})
     }
 
     fn measure_within(

@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::page_faults;
 use crate::rounds::{RoundTime, Rounds};
 
-/// Every measurement has at least this many rounds.
+/// Every measurement of `compare` has at least this many rounds.
 pub const MIN_ROUNDS: u32 = 5;
 
 /// The most rounds of a measurement whose number of rounds is not given.
@@ -25,14 +25,19 @@ const MAX_ROUNDS: u32 = 301;
 /// A shorter task is repeated within its round, so that reading the clock adds little to its time.
 const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 
+/// A shorter task is warmed up twice, because cold caches take much of its first run.
+const LONG_TASK_TIME: Duration = Duration::from_millis(5);
+
 const HEAP_BLOCK_BYTES: usize = 8 << 20;
 const MAX_HEAP_BYTES: usize = 2 << 30;
 
 /// The time and the memory that a measurement may use.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
-    /// The time for all rounds together. [`MIN_ROUNDS`] rounds are run even if they take longer.
+    /// The time for all rounds together.
     pub time: Duration,
+    /// This many rounds are run even if they take longer than `time`.
+    pub min_rounds: u32,
     /// The address space in which buffers are reused; see [`retain_freed_memory`].
     pub heap_bytes: usize,
     /// If this is set, exactly this many rounds are run, however long they take.
@@ -44,6 +49,7 @@ impl Budget {
     pub(crate) const fn of(time: Duration, rounds: Option<u32>) -> Self {
         Self {
             time,
+            min_rounds: MIN_ROUNDS,
             rounds,
             heap_bytes: MAX_HEAP_BYTES,
         }
@@ -120,7 +126,7 @@ fn measure_rounds(
     let mut random = ChaCha8Rng::seed_from_u64(0);
     let mut round_times = Vec::new();
     let begin = now();
-    let min_rounds = budget.rounds.unwrap_or(MIN_ROUNDS);
+    let min_rounds = budget.rounds.unwrap_or(budget.min_rounds);
     let max_rounds = budget.rounds.unwrap_or(MAX_ROUNDS);
     for round in 1..=max_rounds {
         // A task finds the caches as the previous one left them, so the order changes. The first
@@ -177,10 +183,13 @@ pub(crate) fn measure_in_order(
     )
 }
 
-/// Runs a task twice to warm it up. Returns how often it must be repeated so that one sample lasts
-/// about [`MIN_SAMPLE_TIME`].
+/// Runs a task to warm it up. Returns how often it must be repeated so that one sample lasts about
+/// [`MIN_SAMPLE_TIME`].
 fn warm_up(task: &mut Task<'_>) -> u32 {
-    let once = run(task, 1).min(run(task, 1));
+    let mut once = run(task, 1);
+    if once < LONG_TASK_TIME {
+        once = once.min(run(task, 1));
+    }
     MIN_SAMPLE_TIME.div_duration_f64(once).clamp(1.0, 1000.0) as u32
 }
 

@@ -114,7 +114,8 @@ pub struct Status {
     /// Time to encode the latest batch and its checksum, microseconds.
     pub encode_us: u64,
     /// Time to check and decode the latest batch and to compare it with the previous one,
-    /// microseconds.
+    /// microseconds. A simulation that is faster than real time leaves out whole batches that only
+    /// renew, because it does not decode them.
     pub decode_us: u64,
     /// Time that the store took to write the latest batch, microseconds. It includes a simulated
     /// delay.

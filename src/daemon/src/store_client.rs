@@ -356,13 +356,27 @@ impl StoreClient {
             StoreRequest::Write(write) => Some(self.additions_for(write, timing.is_near_end)),
             _ => None,
         };
-        self.run(StoreEvent::CallCompleted, move |store| {
+        let completed = self.run(StoreEvent::CallCompleted, move |store| {
             let mut completed = execute_call(store, call, additions);
             if let Some(write) = &mut completed.write {
                 write.add_simulated_delay(timing.simulated_wait);
             }
             completed
-        })
+        })?;
+        // The call has run in place. In a fast simulation, decoding each renewal again would take a
+        // sixth of the time.
+        if let StoreReply::Written {
+            revision,
+            delta_log,
+        } = &completed.reply
+            && delta_log.delta_index() == 0
+            && let Some(watcher) = &mut self.watcher
+        {
+            watcher
+                .decoder
+                .expect_snapshot(*revision, delta_log.batch().clone());
+        }
+        Some(completed)
     }
 
     fn additions_for(&mut self, write: &BatchWrite, is_near_end: bool) -> SizeRecordAdditions {

@@ -444,7 +444,11 @@ impl ViewUpdater {
             warn!("{reason}: the leases were read again from the store");
         }
         if let Some(update) = &event.update {
-            observe(&self.view.metrics().decode_time, decode_time);
+            if !event.is_undecoded {
+                observe(&self.view.metrics().decode_time, decode_time);
+                self.view
+                    .update_status(|status| status.decode_us = decode_time.micros());
+            }
             self.count_changes(cluster, update);
             self.view.set_leases(update.clone());
             self.publish_changes(update);
@@ -456,10 +460,7 @@ impl ViewUpdater {
             {
                 self.count_misread_batch();
             }
-            self.view.update_status(|status| {
-                status.batches += 1;
-                status.decode_us = decode_time.micros();
-            });
+            self.view.update_status(|status| status.batches += 1);
         }
         // Advance the safe time only after the leases are in the view, because readers that wait
         // for the safe time then read the leases.

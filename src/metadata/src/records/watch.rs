@@ -6,6 +6,9 @@
 
 use std::sync::Arc;
 
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::record::decode_record;
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
@@ -44,6 +47,9 @@ pub struct WatchedRevision {
     pub update: Option<Arc<LeaseUpdate>>,
     /// Whether the batch was stored as a snapshot.
     pub is_snapshot: bool,
+    /// Whether the batch is a renewal that was not decoded, because the decoder had it already.
+    /// See [`WatchDecoder::expect_snapshot`].
+    pub is_undecoded: bool,
     /// Why the leases were read again from the store, if they were.
     pub reread_reason: Option<RecordError>,
 }
@@ -55,6 +61,8 @@ pub struct WatchDecoder {
     /// The latest time in a heartbeat of this epoch.
     latest_heartbeat: Option<HybridTimestamp>,
     waits: Option<Waits>,
+    /// The latest snapshot that this process has stored, with its revision.
+    expected: Option<(Revision, LeaseBatch)>,
 }
 
 impl WatchDecoder {
@@ -62,9 +70,14 @@ impl WatchDecoder {
     pub fn from_state(state: &StoredState) -> Self {
         Self {
             state: state.clone(),
-            latest_heartbeat: None,
-            waits: None,
+            ..Self::default()
         }
+    }
+
+    /// Passes in the batch of a snapshot that this process has just stored at `revision`. If that
+    /// snapshot only renews the previous batch, the decoder just verifies its checksum.
+    pub fn expect_snapshot(&mut self, revision: Revision, batch: LeaseBatch) {
+        self.expected = Some((revision, batch));
     }
 
     /// Decodes the next event. If it can't be applied, reads the leases again. May block.
@@ -114,6 +127,11 @@ impl WatchDecoder {
         // After `read_again`, the state can be ahead of the watch, and then includes this event's
         // batch already.
         if event.revision <= self.state.revision {
+            return Ok(decoded);
+        }
+        if let Some(state) = snapshot.and_then(|snapshot| self.take_renewal(snapshot)) {
+            decoded.is_undecoded = true;
+            self.advance(&mut decoded, state, Vec::new().into());
             return Ok(decoded);
         }
         let next = match snapshot {
@@ -184,6 +202,24 @@ impl WatchDecoder {
             changes,
         }));
         self.state = state;
+    }
+
+    /// The state after a snapshot, if that is the expected one, is undamaged, and changes nothing
+    /// but the common expiration.
+    fn take_renewal(&mut self, snapshot: &Entry) -> Option<StoredState> {
+        let (revision, batch) = self
+            .expected
+            .take_if(|(revision, _)| *revision == snapshot.mod_revision)?;
+        if !batch.has_equal_rows(self.state.batch()) {
+            return None;
+        }
+        Some(StoredState {
+            revision,
+            snapshot_format: Some(decode_record(&snapshot.value).ok()?.format),
+            delta_log: DeltaLog::new(revision, batch),
+            record_bytes: snapshot.value.len() as u64,
+            doubt: None,
+        })
     }
 
     fn decode_snapshot(

@@ -17,6 +17,7 @@ use std::io;
 use std::ops::RangeBounds;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ::sled::{Batch, Config, Db, IVec};
 use thiserror::Error;
@@ -121,6 +122,9 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 pub(crate) struct GuardedDb {
     /// `None` only during `drop`, which takes the database to close it.
     db: Option<Db>,
+    /// Number of rows that were inserted or removed one by one since the last
+    /// [`clean_segments`](Self::clean_segments).
+    single_changes: AtomicUsize,
 }
 
 impl GuardedDb {
@@ -132,7 +136,10 @@ impl GuardedDb {
             .segment_size(SEGMENT_BYTES)
             .flush_every_ms(None);
         let db = guard(|| config.open())?;
-        Ok(Self { db: Some(db) })
+        Ok(Self {
+            db: Some(db),
+            single_changes: AtomicUsize::new(0),
+        })
     }
 
     #[allow(clippy::expect_used, reason = "only `drop` takes the database")]
@@ -173,10 +180,12 @@ impl GuardedDb {
 
     pub(crate) fn insert(&self, key: &[u8], record: impl Into<IVec>) -> Result<(), SledError> {
         let record = record.into();
+        self.single_changes.fetch_add(1, Ordering::Relaxed);
         guard_repeatable(|| self.db().insert(key, record.clone()).map(drop))
     }
 
     pub(crate) fn remove(&self, key: &[u8]) -> Result<(), SledError> {
+        self.single_changes.fetch_add(1, Ordering::Relaxed);
         guard_repeatable(|| self.db().remove(key).map(drop))
     }
 
@@ -190,9 +199,11 @@ impl GuardedDb {
     /// This is normally the job of sled's flusher thread, which we don't start. Without it, sled
     /// moves only one page each time that it writes another page again. That is enough for large
     /// values, but with many small rows the file would be 50 % larger. sled has no function for
-    /// this work, so we cause it by repeatedly overwriting a row in a tiny page.
+    /// this work, so we cause it by repeatedly overwriting a row in a tiny page. The chunks and
+    /// spacers of large values have the same effect, so their changes are subtracted.
     pub(crate) fn clean_segments(&self, written_rows: usize) -> Result<(), SledError> {
-        let changes = written_rows / ROWS_PER_MOVED_PAGE * CHANGES_PER_REWRITE;
+        let needed = written_rows / ROWS_PER_MOVED_PAGE * CHANGES_PER_REWRITE;
+        let changes = needed.saturating_sub(self.single_changes.swap(0, Ordering::Relaxed));
         if changes == 0 {
             return Ok(());
         }

@@ -27,6 +27,11 @@ const BYTES_PER_CHANGE: u64 = 4;
 /// another column.
 const BYTES_PER_COLUMN: u64 = 64;
 
+/// A batch with at least this many changes is a step of a larger change, such as the first grants
+/// of a cluster with millions of leases. A sample after each step would take time in proportion to
+/// the square of the leases.
+const MIN_BULK_CHANGES: u32 = 50_000;
+
 /// A sample is used for at most this much cluster time.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(3_600);
 
@@ -34,8 +39,9 @@ const MAX_SAMPLE_AGE: Duration = Duration::from_secs(3_600);
 /// take too long.
 ///
 /// It encodes some batches, the samples, and scales their sizes to the number of leases in the
-/// batches that follow. It takes a new sample as soon as the last one may be off by 5 %. That
-/// depends only on the batches, so the estimates are the same on every machine and at every speed.
+/// batches that follow. It takes a new sample as soon as the last one may be off by 5 %, except in
+/// the middle of a very large change. That depends only on the batches, so the estimates are the
+/// same on every machine and at every speed.
 #[derive(Debug, Default)]
 pub struct SizeEstimator {
     sample: Option<SizeSample>,
@@ -49,7 +55,11 @@ impl SizeEstimator {
         if let Some(sample) = &mut self.sample {
             sample.changed_since += u64::from(changed);
         }
-        self.sample.take_if(|sample| sample.is_outdated(batch));
+        self.sample.take_if(|sample| {
+            let is_postponed =
+                changed >= MIN_BULK_CHANGES && sample.changed_since < sample.leases / 2;
+            !is_postponed && sample.is_outdated(batch)
+        });
         let sample = self.sample.get_or_insert_with(|| SizeSample::of(batch));
         let mut formats = ComparedFormats::default();
         for (format, bytes) in sample.bytes.iter() {
@@ -180,6 +190,20 @@ mod tests {
         for tables in (0..100).chain((0..99).rev()) {
             assert_is_near(&mut estimator, &Workload::Steady.with_tables(tables), 25);
         }
+    }
+
+    #[test]
+    fn large_change_in_many_steps_takes_few_samples_and_one_after_its_end() {
+        let mut estimator = SizeEstimator::default();
+        let mut samples = Vec::new();
+        for tables in (8_000..20_000).step_by(1_000) {
+            estimator.estimate(&Workload::Steady.with_tables(tables), MIN_BULK_CHANGES);
+            samples.push(estimator.sample.as_ref().unwrap().leases);
+        }
+        samples.dedup();
+        assert_eq!(samples, [200_000, 250_000, 325_000, 425_000]);
+        assert_is_near(&mut estimator, &Workload::Steady.with_tables(19_000), 0);
+        assert_eq!(estimator.sample.unwrap().leases, 475_000);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, ReadError, delt
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Change, Metastorage, Op, WatchEvent};
 
-use super::support::{delta, events, run, run_until_deltas, write};
+use super::support::{SCENARIO, delta, events, run, run_scenario, run_until_deltas, write};
 
 /// Returns a decoder that has decoded all watch events of the store except the last `count`,
 /// together with these remaining events.
@@ -173,5 +173,50 @@ fn damaged_or_missing_keys_give_no_leases() {
         let event = decoder.decode(&store, &next).unwrap();
         assert!(event.update.is_none());
         assert_eq!(event.damage.is_some(), is_damage);
+    }
+}
+
+#[test]
+fn expected_snapshot_is_decoded_unless_it_only_renews() {
+    let (store, _) = run_scenario(&SCENARIO.replace("\"delta\"", "\"full\""), 60);
+    let (mut plain, mut informed) = <(WatchDecoder, WatchDecoder)>::default();
+    let (mut renewals, mut others) = (0, 0);
+    for event in events(&store) {
+        let Some(expected) = plain.decode(&store, &event).unwrap().update else {
+            continue;
+        };
+        informed.expect_snapshot(event.revision, expected.batch.clone());
+        let watched = informed.decode(&store, &event).unwrap();
+        let update = watched.update.unwrap();
+        assert_eq!(update.batch, expected.batch);
+        assert_eq!(update.previous_revision, expected.previous_revision);
+        assert_eq!(update.changes[..], expected.changes[..]);
+        renewals += usize::from(watched.is_undecoded);
+        others += usize::from(!watched.is_undecoded);
+    }
+    assert!(renewals > 3 && others > 3, "{renewals} and {others}");
+}
+
+#[test]
+fn damage_of_an_expected_renewal_is_noticed() {
+    let (store, updates) = run_scenario("tables = 2\nformat = 'compact'", 30);
+    let last = updates.last().unwrap();
+    for is_damaged in [false, true] {
+        let all = events(&store);
+        let later = all.iter().filter(|event| event.revision >= last.revision);
+        let (mut decoder, mut rest) = decoder_before_last(&store, later.count());
+        let mut changes = rest[0].changes.to_vec();
+        let snapshot = changes.iter_mut().find(|change| *change.key == *BATCH_KEY);
+        let entry = snapshot.unwrap().entry.as_mut().unwrap();
+        let mut value = entry.value.to_vec();
+        value[20] ^= u8::from(is_damaged);
+        entry.value = value.into();
+        rest[0].changes = changes;
+
+        decoder.expect_snapshot(last.revision, last.batch.clone());
+        let watched = decoder.decode(&store, &rest[0]).unwrap();
+        assert_eq!(watched.is_undecoded, !is_damaged);
+        assert_eq!(watched.reread_reason.is_some(), is_damaged);
+        assert_has_stored_leases(&store, &watched);
     }
 }
