@@ -332,7 +332,7 @@ pub const DIMENSIONS: &[Dimension] = &[
     // These cases have no input that could grow, so their ratios show the noise of the
     // measurement.
     Dimension {
-        name: "(unused)",
+        name: "(no input)",
         usual_size: 1,
         test_size: 1,
         cluster: "",

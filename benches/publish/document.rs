@@ -21,6 +21,26 @@ const WORKLOADS: [&str; 9] = [
     "restart-storm",
 ];
 
+/// The cases in the table of commands and routes.
+const COMMANDS: [&str; 16] = [
+    "`run --leases N --for 20s --speed max --data out`",
+    "`compare --leases N --rounds 5`",
+    "`plan --leases N`",
+    "`check steady --tables 200 --nodes N --for 1m`",
+    "`sizes --data data`",
+    "`leases --data data`",
+    "`verify --data data`",
+    "`backup --data data out`",
+    "`decode batch`",
+    "`replay requests.csv --url {url}`",
+    "`GET /metrics`",
+    "`GET /v1/sizes`",
+    "`GET /v1/sizes/tables`",
+    "`GET /v1/batches/{revision}`",
+    "`GET /v1/leases/{kind}/{object}/{partition}`",
+    "`DELETE /v1/nodes/{node}`",
+];
+
 /// Returns the document with all blocks made from the outputs.
 pub fn fill(document: &str, outputs: &Outputs) -> String {
     let mut filled = String::new();
@@ -48,6 +68,7 @@ fn block(name: &str, outputs: &Outputs) -> String {
         "summary" => summary(outputs),
         "formats" => table(name).with_rows("workload", &WORKLOADS).to_string(),
         "worst-cases" => tables(outputs, "sweep").remove(1).to_string(),
+        "commands" => table(name).with_rows("case", &COMMANDS).to_string(),
         "etcd" => etcd_designs(outputs).to_string(),
         "sweep" | "ignite" | "disk" | "handover" | "runs" | "scale" | "import" | "listing" => {
             table(name).to_string()

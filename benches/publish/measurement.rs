@@ -25,7 +25,7 @@ pub enum Measurement {
 pub const PICTURE: &str = "picture";
 
 /// All measurements, each with its name.
-pub const ALL: [(&str, Measurement); 18] = [
+pub const ALL: [(&str, Measurement); 19] = [
     ("formats", Measurement::Bench("formats")),
     ("sweep", Measurement::Bench("sweep")),
     ("ignite", Measurement::Bench("ignite")),
@@ -47,6 +47,7 @@ pub const ALL: [(&str, Measurement); 18] = [
     ),
     ("sketches", Measurement::Program("compare --sketches")),
     ("runs", Measurement::Bench("runs")),
+    ("commands", Measurement::Bench("commands")),
     ("month", Measurement::Script("benches/month.sh")),
     ("scale", Measurement::Bench("scale")),
     (
