@@ -147,26 +147,14 @@ impl KeyCounts {
 
     #[inline(always)]
     fn extend_rounded<T>(&mut self, mut items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
-        while !self.overflowed() {
+        while !items.is_empty() && !self.overflowed() {
+            self.distinct.reserve(1);
+            let max = self.limit.min(self.slots.len() / 2);
+            let (slots, distinct) = (&mut self.slots, &mut self.distinct);
             let indexes = &mut self.indexes[self.added..];
-            let (known, free) = count_known(
-                items,
-                pair,
-                &self.hasher,
-                &self.slots,
-                &mut self.distinct,
-                indexes,
-            );
-            self.added += known;
-            items = &items[known..];
-            let Some(new) = items.split_off_first() else {
-                return;
-            };
-            let index = self.distinct.len() as u32;
-            self.slots[free] = index;
-            self.distinct.push((pair(new), 1));
-            self.indexes[self.added] = index;
-            self.added += 1;
+            let added = count(items, pair, &self.hasher, slots, distinct, max, indexes);
+            self.added += added;
+            items = &items[added..];
             if 2 * self.distinct.len() > self.slots.len() {
                 self.grow();
             }
@@ -223,17 +211,18 @@ impl KeyCounts {
     }
 }
 
-/// Counts items until one has a new pair. Returns their number, and the slot for that pair. The
-/// loop calls no function, so that all its values stay in registers.
+/// Counts items and returns their number. It stops at a new pair if `distinct` is full or has more
+/// than `max` pairs. So the loop calls no function, and all its values stay in registers.
 #[inline(never)]
-fn count_known<T>(
+fn count<T>(
     items: &[T],
     pair: impl Fn(&T) -> Pair,
     hasher: &RandomState,
-    slots: &[u32],
-    distinct: &mut [(Pair, u32)],
+    slots: &mut [u32],
+    distinct: &mut Vec<(Pair, u32)>,
+    max: usize,
     indexes: &mut [u32],
-) -> (usize, usize) {
+) -> usize {
     // With this assertion, the compiler can omit the bounds checks in the loop.
     assert!(!slots.is_empty());
     let mask = slots.len() - 1;
@@ -244,12 +233,18 @@ fn count_known<T>(
             match distinct.get_mut(slots[at] as usize) {
                 Some((known, count)) if *known == pair => break *count += 1,
                 Some(_) => at = (at + 1) & mask,
-                None => return (done, at),
+                None => {
+                    if distinct.len() > max || distinct.len() == distinct.capacity() {
+                        return done;
+                    }
+                    slots[at] = distinct.len() as u32;
+                    break distinct.push((pair, 1));
+                }
             }
         }
         *index = slots[at];
     }
-    (items.len(), 0)
+    items.len()
 }
 
 #[cfg(test)]
