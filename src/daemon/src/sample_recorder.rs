@@ -13,7 +13,7 @@ use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures};
+use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures, MIN_BULK_CHANGES};
 use leasehold_metastorage::store::Revision;
 
 use crate::clock::Speed;
@@ -136,6 +136,27 @@ struct RecordedSample {
     pause: Duration,
 }
 
+impl RecordedSample {
+    /// The pause after a sample of a batch that has `leases` leases and changes `changed` of them.
+    /// `None` if no sample is due at `time`.
+    fn next_pause(
+        self,
+        time: ClusterTime,
+        leases: u64,
+        changed: u32,
+        interval: Duration,
+    ) -> Option<Duration> {
+        // In the middle of a very large change, a sample for the new size would soon be outdated.
+        if changed < MIN_BULK_CHANGES && !is_similar(self.leases, leases) {
+            return Some(FIRST_PAUSE);
+        }
+        let is_new_interval =
+            time.millis() / interval.millis() != self.time.millis() / interval.millis();
+        let is_due = is_new_interval || time >= self.time + self.pause;
+        is_due.then(|| (2 * self.pause).min(interval))
+    }
+}
+
 impl SampleRecorder {
     pub(crate) fn new(view: Arc<View>, speed: Speed) -> Self {
         let source = match speed {
@@ -151,19 +172,14 @@ impl SampleRecorder {
     pub(crate) fn times_for(&mut self, write: &BatchWrite) -> Option<ComparedFormats> {
         let time = write.time.time();
         let leases = write.batch.len() as u64;
+        let changed = write.cause.changed();
         if let SampleSource::EventLoop(sampler) = &mut self.source {
-            sampler.count_changes(write.cause.changed().into(), leases);
+            sampler.count_changes(changed.into(), leases);
         }
-        let interval = self.source.interval();
-        let mut pause = FIRST_PAUSE;
-        if let Some(last) = self.last.filter(|last| is_similar(last.leases, leases)) {
-            let is_new_interval =
-                time.millis() / interval.millis() != last.time.millis() / interval.millis();
-            if time < last.time + last.pause && !is_new_interval {
-                return None;
-            }
-            pause = (2 * last.pause).min(interval);
-        }
+        let pause = match self.last {
+            Some(last) => last.next_pause(time, leases, changed, self.source.interval())?,
+            None => FIRST_PAUSE,
+        };
         let (measurements, revision) = match &mut self.source {
             SampleSource::Thread(view) => {
                 let sample = view.format_sample()?;
@@ -201,6 +217,25 @@ mod tests {
     use leasehold_format::model::workload::Workload;
 
     use super::*;
+
+    #[test]
+    fn new_size_is_sampled_at_once_except_in_the_middle_of_a_large_change() {
+        let last = RecordedSample {
+            time: ClusterTime::from_millis(0),
+            leases: 100_000,
+            revision: None,
+            pause: Duration::from_secs(20),
+        };
+        let pause_at = |seconds: u64, leases, changed| {
+            let time = ClusterTime::from_millis(1_000 * seconds);
+            let pause = last.next_pause(time, leases, changed, Duration::from_secs(60));
+            pause.map(|pause| pause.as_secs())
+        };
+        assert_eq!(pause_at(1, 100_000, 0), None);
+        assert_eq!(pause_at(1, 200_000, 49_999), Some(5));
+        assert_eq!(pause_at(1, 200_000, 50_000), None);
+        assert_eq!(pause_at(20, 200_000, 50_000), Some(40));
+    }
 
     #[test]
     fn fast_simulation_measures_again_after_changes_or_a_pause() {

@@ -30,7 +30,7 @@ const BYTES_PER_COLUMN: u64 = 64;
 /// A batch with at least this many changes is a step of a larger change, such as the first grants
 /// of a cluster with millions of leases. A sample after each step would take time in proportion to
 /// the square of the leases.
-const MIN_BULK_CHANGES: u32 = 50_000;
+pub const MIN_BULK_CHANGES: u32 = 50_000;
 
 /// A sample is used for at most this much cluster time.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(3_600);

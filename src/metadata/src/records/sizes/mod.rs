@@ -43,7 +43,7 @@ mod unrecorded;
 pub use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket};
 pub use crate::records::sizes::by_format::ByFormat;
 pub use crate::records::sizes::commits::{CommitFigures, CommitWindow, PendingCommits};
-pub use crate::records::sizes::estimator::SizeEstimator;
+pub use crate::records::sizes::estimator::{MIN_BULK_CHANGES, SizeEstimator};
 pub use crate::records::sizes::explanation::ExplainedBatch;
 pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
 pub use crate::records::sizes::layout::LayoutError;
