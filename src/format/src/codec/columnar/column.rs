@@ -11,6 +11,7 @@ use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, Rounding, class};
 use crate::codec::columnar::counting::KeyCounts;
 use crate::codec::columnar::estimate::{round_all, round_all_or_large};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
+use crate::codec::columnar::selection::select;
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{self, Reader, invalid};
 
@@ -173,18 +174,14 @@ pub(crate) fn write_counted<'a>(
     let has_bits: Vec<bool> = offsets.iter().map(|(_, width)| *width > 0).collect();
     let max_bits = bins.max_width() as usize;
     write_blocks(&bins, &symbols, &counts.indexes, out, |block, bits| {
-        // Frequent keys have a bin of their own, so most keys have no raw bits. This loop drops
-        // them without a branch.
-        let mut with_bits = [0; BLOCK_SIZE];
-        let mut len = 0;
-        for index in &counts.indexes[block] {
-            with_bits[len] = *index;
-            len += usize::from(has_bits[*index as usize]);
-        }
-        let fields = with_bits[..len]
+        // Frequent keys have a bin of their own, so most keys have no raw bits.
+        let indexes = &counts.indexes[block];
+        let mut selected = Vec::with_capacity(indexes.len());
+        select(indexes, 0, |index| has_bits[*index as usize], &mut selected);
+        let fields = selected
             .iter()
-            .map(|index| offsets[*index as usize]);
-        bits.write_fields(fields, max_bits * len);
+            .map(|position| offsets[indexes[*position as usize] as usize]);
+        bits.write_fields(fields, max_bits * selected.len());
     });
 }
 

@@ -16,7 +16,8 @@ use crate::codec::columnar::estimate::{
 };
 use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::rans::BLOCK_SIZE;
-use crate::codec::columnar::{MAX_START_OFFSET, expirations, logicals, positions};
+use crate::codec::columnar::selection::select;
+use crate::codec::columnar::{MAX_START_OFFSET, expirations, logicals};
 use crate::codec::format::{DecodeLimits, EncodeError};
 use crate::codec::{dictionary, reader};
 use crate::model::batch::LeaseBatch;
@@ -86,7 +87,7 @@ impl Runs {
             let (run, rest) = rows.split_at((next - group) as usize);
             if expiration_bits != 0 {
                 let is_own = |row: &Row| row.expiration(common) != common;
-                positions::select(run, first_row, is_own, &mut runs.own_expirations);
+                select(run, first_row, is_own, &mut runs.own_expirations);
             }
             rows = rest;
             first_row += run.len() as u32;

@@ -10,6 +10,7 @@ use crate::codec::columnar::column::{self, Column};
 use crate::codec::columnar::estimate::estimate_cost;
 use crate::codec::columnar::positions::{self, Positions};
 use crate::codec::columnar::rans::BLOCK_SIZE;
+use crate::codec::columnar::selection::select;
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{self, Reader};
 use crate::model::batch::most_frequent;
@@ -270,7 +271,7 @@ pub(crate) fn write(items: &[impl Timestamped], out: &mut Vec<u8>) {
         column::write_small(&residuals, out);
     } else {
         let mut positions = Vec::with_capacity(nonzero as usize);
-        positions::select(&residuals, 0, |residual| *residual != 0, &mut positions);
+        select(&residuals, 0, |residual| *residual != 0, &mut positions);
         positions::write(&positions, out);
         let stored = positions
             .iter()

@@ -27,6 +27,7 @@ pub mod header;
 mod logicals;
 mod positions;
 mod rans;
+mod selection;
 mod series;
 mod view;
 
