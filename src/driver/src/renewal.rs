@@ -238,7 +238,9 @@ impl<'a> RenewalPlanner<'a> {
     /// node keeps serving, and delays its exit until its leases have ended.
     fn lease_to_keep_during_wait(&self, group: GroupId) -> Option<&'a Row> {
         let leases = self.leases;
-        if self.roster.leaving.is_empty() || leases.ledger.lost().wait.is_none() {
+        let is_waiting = leases.ledger.lost().wait.is_some();
+        inject!(LeavingHolderRenewed, let is_waiting = true);
+        if self.roster.leaving.is_empty() || !is_waiting {
             return None;
         }
         let row = leases.batch().get(group)?;

@@ -123,6 +123,8 @@ bugs! {
     EarlyGapIsShort "a driver assumes that a lost write can't be stored a second time",
     DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
     ReconnectIgnored "a driver stays in its term after its connection to the store was broken",
+    LeavingHolderRenewed "a driver renews the leases of a stopping node although it could hand them over",
+    RepeatedBatchIgnored "a node that has reconnected does not follow its driver until it gets a newer batch",
 }
 
 /// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on

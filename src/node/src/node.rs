@@ -35,6 +35,7 @@ use leasehold_format::model::lease::{
 use leasehold_format::model::time::{
     ClusterTime, DurationExt, LocalTime, MICROSECOND, SHORT_LEASE, SignedDuration, WallTime, scaled,
 };
+use leasehold_injected_bugs::inject;
 use leasehold_sketch::statistics::KeySnapshot;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -860,9 +861,10 @@ impl Node {
         // After a reconnection, the driver sends the batch that the node already has, and might not
         // write another for a long time. The node must follow the driver again all the same.
         // Otherwise no heartbeat would correct `held.clock`, which would drift until the driver
-        // concludes that the node's clock is wrong. See the test
-        // `offers_are_answered_after_a_reconnection_although_no_batch_follows`.
-        if held.replica.is_latest(&update) && held.term.driver == source.driver {
+        // concludes that the node's clock is wrong.
+        let is_repeated = held.replica.is_latest(&update) && held.term.driver == source.driver;
+        inject!(RepeatedBatchIgnored, let is_repeated = false);
+        if is_repeated {
             held.follow(source.driver, view);
             return;
         }

@@ -158,6 +158,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::EarlyGapIsShort => include_str!("data/safety/replayed-takeover.toml"),
         Bug::ReconnectIgnored => include_str!("data/safety/pause-is-no-heartbeat.toml"),
         Bug::UnstoredTimeKept => include_str!("data/safety/former-driver-keeps-later-time.toml"),
+        Bug::RepeatedBatchIgnored => include_str!("data/checker/clock-drifts-without-batches.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -252,6 +253,8 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::DenialTrusted => {
             return Some(0);
         }
+        // This bug needs a drifting clock on every node, or the others cause a batch that ends it.
+        Bug::RepeatedBatchIgnored => return Some(0),
         // With many nodes, the random faults of the default scenario need hundreds of runs to
         // expose the following bugs, so each has a scenario of its own.
         Bug::StopWithoutStart => LATE_STOPS,
@@ -480,6 +483,16 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             "checker/hole-stuck-driver",
             Bug::FailedWriteNotRepeated,
             Invariant::ServedInTime,
+        ),
+        (
+            "checker/clock-drifts-without-batches",
+            Bug::RepeatedBatchIgnored,
+            Invariant::ServedInTime,
+        ),
+        (
+            "checker/upgrade-costs-nothing",
+            Bug::LeavingHolderRenewed,
+            Invariant::LegalProlongation,
         ),
         (
             "safety/skew-used-twice",

@@ -26,10 +26,10 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::transcript::format_time;
 
-/// How long the message log keeps a driver's list of running nodes after a newer list has replaced
-/// it. Old lists are needed because a write that reaches the store late is checked against the list
-/// that its driver had when it sent the write. No write is delayed for this long.
-const TOPOLOGY_RETENTION: Duration = Duration::from_secs(600);
+/// How long a [`RecentValues`] keeps a value after a newer one has replaced it. Old values are
+/// needed because a write that reaches the store late is checked against the state that its driver
+/// had when it sent the write. No write is delayed for this long.
+const STATE_RETENTION: Duration = Duration::from_secs(600);
 
 /// How long the message log keeps an offer after the offer has expired. Expired offers are kept
 /// because a node whose clock is behind can still accept them.
@@ -40,13 +40,44 @@ const OFFER_RETENTION: Duration = Duration::from_secs(60);
 /// restored store can bring back an earlier offer or handover, which a driver then completes.
 const MAX_ANSWERS: usize = 64;
 
-/// What the nodes have been offered and have answered, and which nodes each driver has considered
-/// to be up.
+/// The recent values of a part of a driver's state, each with the time from which the driver had
+/// that value. Oldest first.
+#[derive(Debug, Default)]
+struct RecentValues<T>(VecDeque<(ClusterTime, T)>);
+
+impl<T> RecentValues<T> {
+    fn push(&mut self, now: ClusterTime, value: T) {
+        self.0.push_back((now, value));
+        let oldest = now - STATE_RETENTION;
+        while self.0.get(1).is_some_and(|(at, _)| *at < oldest) {
+            self.0.pop_front();
+        }
+    }
+
+    fn latest(&self) -> Option<&T> {
+        self.0.back().map(|(_, value)| value)
+    }
+
+    /// Whether any value that the driver can have had at the time `at` meets the condition. The
+    /// state can change several times within one simulated instant, so these are the last value
+    /// from before `at`, and all values from exactly that time.
+    fn any_at(&self, at: ClusterTime, condition: impl Fn(&T) -> bool) -> bool {
+        let before = self.0.partition_point(|(time, _)| *time < at);
+        self.0
+            .range(before.saturating_sub(1)..)
+            .take_while(|(time, _)| *time <= at)
+            .any(|(_, value)| condition(value))
+    }
+}
+
+/// What the nodes have been offered and have answered, which nodes each driver has considered to
+/// be up, and when it has held back new leases.
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
-    /// For each driver, its recent lists of running nodes, each with the time from which the
-    /// driver had that list. Oldest first.
-    topologies: BTreeMap<usize, VecDeque<(ClusterTime, Topology)>>,
+    /// For each driver, its lists of running nodes.
+    topologies: BTreeMap<usize, RecentValues<Topology>>,
+    /// For each driver, whether it was waiting for leases that the store may have lost.
+    waits: BTreeMap<usize, RecentValues<bool>>,
     /// For each node index and partition, the offers that the node has received and can still
     /// accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
@@ -88,11 +119,7 @@ impl MessageLog {
         match event {
             ClusterEvent::Topology(index, topology) => {
                 let received = self.topologies.entry(*index).or_default();
-                received.push_back((cluster.now(), topology.clone()));
-                let oldest = cluster.now() - TOPOLOGY_RETENTION;
-                while received.get(1).is_some_and(|(at, _)| *at < oldest) {
-                    received.pop_front();
-                }
+                received.push(cluster.now(), topology.clone());
             }
             ClusterEvent::OfferReceived(index, offer) => self.on_offer(*index, offer),
             ClusterEvent::Ready(ready) => {
@@ -127,6 +154,19 @@ impl MessageLog {
         }
     }
 
+    /// Records which drivers have begun or ended a wait for lost leases. Call it after each event.
+    pub(crate) fn record_waits(&mut self, cluster: &Cluster) {
+        for (index, driver) in cluster.drivers().iter().enumerate() {
+            let running = driver.running.as_ref();
+            let is_waiting =
+                running.is_some_and(|driver| driver.placement().lease_wait().is_some());
+            let waits = self.waits.entry(index).or_default();
+            if waits.latest() != Some(&is_waiting) {
+                waits.push(cluster.now(), is_waiting);
+            }
+        }
+    }
+
     fn on_offer(&mut self, node: usize, offer: &LeaseGranted) {
         let offers = self.offers.entry((node, offer.group)).or_default();
         offers.retain(|known| known.expiration.plus(OFFER_RETENTION) > offer.sent);
@@ -153,27 +193,24 @@ impl MessageLog {
         name: &str,
         id: NodeId,
     ) -> bool {
-        let mut topologies = self.topologies_at(driver, at);
-        topologies.any(|topology| topology.id_of(name) == Some(id))
+        self.topologies.get(&driver).is_some_and(|topologies| {
+            topologies.any_at(at, |topology| topology.id_of(name) == Some(id))
+        })
     }
 
     /// Whether a driver knew at the time `at` that a node had announced its planned stop.
     pub(crate) fn was_leaving(&self, driver: usize, at: ClusterTime, node: &Incarnation) -> bool {
-        let mut topologies = self.topologies_at(driver, at);
-        topologies.any(|topology| topology.is_leaving(node))
+        self.topologies
+            .get(&driver)
+            .is_some_and(|topologies| topologies.any_at(at, |topology| topology.is_leaving(node)))
     }
 
-    /// The lists of running nodes that a driver can have had at the time `at`. The list can change
-    /// several times within one simulated instant, so these are the last list from before `at`, and
-    /// all lists from exactly that time.
-    fn topologies_at(&self, driver: usize, at: ClusterTime) -> impl Iterator<Item = &Topology> {
-        let received = self.topologies.get(&driver).into_iter();
-        received.flat_map(move |received| {
-            let before = received.partition_point(|(time, _)| *time < at);
-            let possible = received.range(before.saturating_sub(1)..);
-            let possible = possible.take_while(move |(time, _)| *time <= at);
-            possible.map(|(_, topology)| topology)
-        })
+    /// Whether a driver was holding back new leases at the time `at`, because it was waiting for
+    /// leases that the store may have lost.
+    pub(crate) fn was_waiting(&self, driver: usize, at: ClusterTime) -> bool {
+        self.waits
+            .get(&driver)
+            .is_some_and(|waits| waits.any_at(at, |is_waiting| *is_waiting))
     }
 
     /// Whether `holder` has accepted the offer of the lease with this start.

@@ -676,10 +676,7 @@ impl Observer for Checker {
                 self.store_model.on_acknowledged(*driver, *revision)
             }
             ClusterEvent::OfferAnswered(node, answer) => {
-                let previous = self
-                    .store_model
-                    .last_accepted_lease(answer.group, answer.start);
-
+                let previous = self.store_model.last_accepted_lease(answer.group);
                 self.message_log
                     .on_answer(cluster, *node, answer, previous, &self.counts)
             }
@@ -729,6 +726,7 @@ impl Observer for Checker {
 
     fn after_step(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
+        self.message_log.record_waits(cluster);
         if let Some(driver) = self.answered_driver.take() {
             let result = self
                 .lost_leases

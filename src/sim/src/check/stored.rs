@@ -192,18 +192,10 @@ impl StoreModel {
     }
 
     /// Of a partition's replaced or removed leases, the last one that had been accepted. A node
-    /// must wait for its expiration before it accepts the offer of the lease that starts at
-    /// `next_start`.
-    pub(crate) fn last_accepted_lease(
-        &self,
-        group: GroupId,
-        next_start: HybridTimestamp,
-    ) -> Option<&Lease> {
-        let last = self.history.get(&group)?.last_accepted.as_ref();
-        // If the offered lease starts before the store last lost writes, the store has possibly
-        // lost that offer. `last` can then be a lease that was granted afterwards, so the node is
-        // not required to wait for it.
-        last.filter(|_| next_start.time() > self.lost_until)
+    /// must wait for its expiration before it accepts the offer of a later lease. That also holds
+    /// if the store has lost the offer. See the scenario `offer-from-before-a-restore`.
+    pub(crate) fn last_accepted_lease(&self, group: GroupId) -> Option<&Lease> {
+        self.history.get(&group)?.last_accepted.as_ref()
     }
 
     pub(crate) fn on_request(&mut self, store: &dyn Metastorage, call: &StoreCall) -> CheckResult {

@@ -251,13 +251,11 @@ impl Transition<'_> {
             return self.fail(Invariant::LegalProlongation);
         }
         // Normally a lease is only renewed while its holder is up. The exception is a holder that
-        // has announced its planned stop: the driver renews its leases until it can hand them over.
-        // The invariant `drains-end` checks that the handover happens. See the scenario
+        // has announced its planned stop while the driver is waiting for lost leases. No successor
+        // may serve during that wait, so only a renewal avoids an outage. See the scenario
         // `upgrade-costs-nothing`.
-        if self
-            .message_log
-            .was_leaving(*driver, *sent_at, &new.holder())
-        {
+        let log = self.message_log;
+        if log.was_leaving(*driver, *sent_at, &new.holder()) && log.was_waiting(*driver, *sent_at) {
             return Ok(());
         }
         self.check_holder_is_up(new, Invariant::LegalProlongation)

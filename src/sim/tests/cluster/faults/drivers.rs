@@ -122,3 +122,20 @@ fn standby_takes_over_in_time_after_the_heartbeat_was_deleted() {
         assert!(active < 32.5, "{fault}: {active}");
     }
 }
+
+/// The checker allows an outage after the crash of a driver whose requests are duplicated. This
+/// test shows that the outage really happens, and only because of the copies.
+#[test]
+fn late_copies_of_heartbeats_delay_a_takeover_until_leases_lapse() {
+    let with_copies = include_str!("../../data/checker/late-copies-of-heartbeats.toml");
+    let lines = with_copies.lines();
+    let without_copies: Vec<_> = lines.filter(|line| !line.contains("duplicate")).collect();
+    let has_outage = |scenario: &str| {
+        (1..6).any(|seed| {
+            let run = run_scenario(&format!("seed = {seed}\n{scenario}"));
+            !run.longest_interruption().is_zero()
+        })
+    };
+    assert!(has_outage(with_copies));
+    assert!(!has_outage(&without_copies.join("\n")));
+}

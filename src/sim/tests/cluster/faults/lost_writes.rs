@@ -5,7 +5,9 @@
 use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::lease::GrantDecision;
 use leasehold_format::model::time::DurationExt;
+use leasehold_scenario::Action;
 use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations};
@@ -241,4 +243,38 @@ fn damage_ends_no_driver_and_only_that_of_the_leases_costs_any() {
             }
         }
     }
+}
+
+#[test]
+fn acceptance_of_an_offer_that_the_store_has_lost_publishes_no_lease() {
+    let scenario = include_str!("../../data/checker/offer-from-before-a-restore.toml");
+    let mut late_acceptances = 0;
+    for seed in 1..6 {
+        let run = run_scenario(&format!("seed = {seed}\n{scenario}"));
+        let events = run.log.events.iter().map(|(_, event)| event);
+        let is_restore = |event: &ClusterEvent| match event {
+            ClusterEvent::OperationExecuted(operation) => operation.action == Action::RestoreStore,
+            _ => false,
+        };
+        // node2 is cut off at the restore, so its next answers are for offers from before that.
+        let after_restore = events.skip_while(|event| !is_restore(event));
+        let until_reconnected =
+            after_restore.take_while(|event| !matches!(event, ClusterEvent::LeasesApplied(1, ..)));
+        let (published, _) = run.elections_after(0.0);
+        for event in until_reconnected {
+            if let ClusterEvent::OfferAnswered(1, answer) = event
+                && answer.decision == GrantDecision::Accepted
+            {
+                late_acceptances += 1;
+                let offer = (answer.group, answer.start);
+                assert!(
+                    published
+                        .iter()
+                        .all(|lease| (lease.group, lease.start) != offer)
+                );
+            }
+        }
+        assert_eq!(run.result.measures.unserved_at_end, 0, "seed {seed}");
+    }
+    assert!(late_acceptances > 0);
 }
