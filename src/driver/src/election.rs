@@ -205,6 +205,9 @@ impl Election {
         step: &mut Step<'_>,
     ) {
         let has_failed = matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_));
+        if matches!(reply, StoreReply::Unavailable(_)) {
+            self.takeover.on_refused(step);
+        }
         let Some(finished) = step.store.on_reply(id, reply, step.now, step.outputs) else {
             // The outcome of the request is still unknown. If the reply was an error, the request
             // is sent again without the usual growing pause, because a renewal may be urgent. Only

@@ -39,13 +39,15 @@ use crate::step::Step;
 use crate::wait_monitor::WaitMonitor;
 use crate::writer::BatchWriter;
 
-/// When the driver has last ticked and last sent a heartbeat in its epoch. This is separate from
+/// The driver's ticks and heartbeats in its epoch. This is separate from
 /// [`Leadership`], because a driver must send heartbeats while it is still reading the leases.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tenure {
     pub last_tick: Option<Tick>,
     /// When the driver last sent a heartbeat, or a batch, which carries one.
     heartbeat_sent_at: Option<LocalTime>,
+    /// Whether the store answers too late to renew leases in time.
+    is_store_slow: bool,
 }
 
 /// The time of a tick, on the monotonic clock and on the hybrid clock.
@@ -59,6 +61,10 @@ impl Tenure {
     /// Sends a heartbeat to the store if one is due, even if earlier heartbeats are still
     /// unanswered. Otherwise a slow store would space the heartbeats out so much that a standby
     /// takes over.
+    ///
+    /// If the store is slow, the heartbeat reports 0 instead of `reached_nodes`, because renewals
+    /// reach no node in time. A standby may have a faster link. See the test
+    /// `slow_store_is_still_reported_while_the_leases_are_read_again`.
     pub(crate) fn send_heartbeat(
         &mut self,
         epoch: Epoch,
@@ -75,6 +81,9 @@ impl Tenure {
             && !step.store.role_request_sent_at().is_some_and(is_stuck)
         {
             self.heartbeat_sent_at = Some(step.now);
+            let is_slow = self.is_store_slow && step.has_other_drivers();
+            inject!(SlowDriverKept, let is_slow = false);
+            let reached_nodes = if is_slow { Some(0) } else { reached_nodes };
             step.send_periodic(StoreRequest::Heartbeat {
                 epoch,
                 time,
@@ -111,8 +120,6 @@ pub(crate) struct Leadership {
     /// reports expired leases, the driver only counts that against the node once the first of
     /// these renewals has had time to reach it.
     renewed_since: HybridTimestamp,
-    /// Whether the store answers too late to renew leases in time.
-    is_store_slow: bool,
     reach_check: Option<ReachCheck>,
     /// The id of the last store request that was sent before the machine's clock jumped forwards.
     /// The machine may have been frozen then, and another driver may have taken over. So only the
@@ -159,7 +166,6 @@ impl Leadership {
             withheld_heartbeat_at: None,
             are_grants_due: false,
             renewed_since: HybridTimestamp::MIN,
-            is_store_slow: false,
             reach_check: None,
             last_request_before_jump: 0,
         };
@@ -293,7 +299,7 @@ impl Leadership {
             self.moves.handovers.remove_successors(|_| true);
         }
         self.leases.ledger.forget_done();
-        let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
+        let is_slow = self.is_waiting() || self.tenure.is_store_slow || self.writer.has_failed();
         if let Some(sent_at) = self.writer.unstored_since() {
             self.moves.record_store_call(sent_at, step);
         }
@@ -346,28 +352,20 @@ impl Leadership {
         let max_age = step.timings.due_within() + pause;
         let is_slow = !step.store.has_recent_success(step.now, max_age)
             || self.wait_monitor.has_repeated_gaps(step.now, &step.timings);
-        if !step.trusts_store() && self.is_store_slow != is_slow {
-            self.is_store_slow = is_slow;
+        if !step.trusts_store() && self.tenure.is_store_slow != is_slow {
+            self.tenure.is_store_slow = is_slow;
             step.emit(DriverEvent::StoreSlow(is_slow));
         }
     }
 
     /// The number of nodes with which this driver has contact, if its next heartbeat should report
-    /// that number. A standby that has contact with more nodes then takes over. The result is 0 if
-    /// the store answers this driver too slowly.
+    /// that number. A standby that has contact with more nodes then takes over.
     ///
     /// Returns `None` if a takeover is not wanted: the driver has no standby, has contact with all
     /// nodes, or has contact with a working replica of each group.
     fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
         if !step.has_other_drivers() {
             return None;
-        }
-        let is_store_slow = self.is_store_slow;
-        inject!(SlowDriverKept, let is_store_slow = false);
-        // The store answers this driver so late that renewals reach no node in time. A standby may
-        // have a faster link.
-        if is_store_slow {
-            return Some(0);
         }
         let reached = roster
             .health

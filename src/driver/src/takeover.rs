@@ -9,7 +9,8 @@
 //! Heartbeats also stop while the store is down. A takeover would not help then, and would delay
 //! new leases, because each new driver first waits for leases that the store may have lost. So when
 //! heartbeats are late, a standby sends *probes*, which are writes that change nothing. It takes
-//! over only after one has succeeded.
+//! over only after one has succeeded. If the store has refused the earlier ones, the active driver
+//! also gets the time for another heartbeat.
 //!
 //! **The active driver is impaired.** The number of nodes with which a driver has contact is its
 //! *reach*. If the active driver has contact with no replica of some group, it stores its reach
@@ -75,6 +76,9 @@ pub(crate) struct Takeover {
     /// The last time at which one of this standby's test writes to the store (a probe) was
     /// overdue. It shows that the standby has had trouble with the store too.
     probe_overdue_at: Option<LocalTime>,
+    /// The standby does not replace a silent driver before this time, because the store has
+    /// probably refused that driver's heartbeats.
+    heartbeat_awaited_until: LocalTime,
     warned_at: Option<LocalTime>,
 }
 
@@ -141,6 +145,19 @@ impl Takeover {
             || step.store.last_success_sent_at >= Some(late_from)
     }
 
+    /// Records that the store has refused a request, for example because it is full.
+    ///
+    /// The store has then refused the active driver's heartbeats too. It can recover at any time
+    /// until the standby's next request, and the next heartbeat can follow an interval later. A
+    /// takeover before then would replace a healthy driver. The standby allows for that only until
+    /// one of its requests has succeeded, so that repeated refusals can't prevent a takeover. See
+    /// the test `standby_lets_the_active_driver_write_first_after_refusals`.
+    pub(crate) fn on_refused(&mut self, step: &Step<'_>) {
+        if !self.has_store_worked(step) {
+            self.heartbeat_awaited_until = step.now + step.timings.tick + step.timings.heartbeat;
+        }
+    }
+
     /// Tries to take over if the active driver has been silent for the takeover time, or has
     /// reached fewer nodes than this standby for long enough.
     pub(crate) fn request_if_due(&mut self, roster: &Roster, step: &mut Step<'_>) {
@@ -163,9 +180,10 @@ impl Takeover {
             return;
         }
         let has_previous_ended = std::mem::take(&mut self.has_previous_ended);
-        if has_previous_ended
-            || (self.is_active_driver_silent(now, &timings) && self.has_store_worked(step))
-        {
+        let has_active_failed = self.is_active_driver_silent(now, &timings)
+            && self.has_store_worked(step)
+            && now >= self.heartbeat_awaited_until;
+        if has_previous_ended || has_active_failed {
             // If the store has no epoch although the cluster has run before, the epoch's key may
             // have been deleted while another driver was active. That driver can have written a
             // moment ago. So this driver lets the takeover time pass before it becomes active, just

@@ -76,6 +76,57 @@ fn standby_that_has_just_had_the_same_slow_store_does_not_take_over() {
     }
 }
 
+#[test]
+fn slow_store_is_still_reported_while_the_leases_are_read_again() {
+    let mut harness = Harness::with_leases(1);
+    let backup = harness.store.clone();
+    while harness.store.writes.len() == backup.writes.len() {
+        harness.advance(TICK);
+    }
+    harness.held_requests = Some(Vec::new());
+    harness.advance(7 * TICK);
+    // The late reply to the next batch shows that the store was restored.
+    harness.store = backup;
+    let held = harness.held_requests.replace(Vec::new()).unwrap();
+    let is_write = |(_, request): &(_, StoreRequest)| matches!(request, StoreRequest::Write(_));
+    let (id, write) = held.into_iter().find(is_write).unwrap();
+    harness.execute(id, write);
+    harness.advance(2 * TICK);
+    assert_eq!(harness.driver.role(), Role::Reading);
+    let requests = harness.held_requests.unwrap();
+    let reports: Vec<_> = requests
+        .iter()
+        .filter_map(|(_, request)| match request {
+            StoreRequest::Heartbeat { reached_nodes, .. } => Some(*reached_nodes),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(reports, [Some(0); 2]);
+}
+
+#[test]
+fn standby_lets_the_active_driver_write_first_after_refusals() {
+    let mut standby = Harness::with_leases(1).standby();
+    let epoch = standby.store.stored.epoch;
+    for _ in 0..6 {
+        standby.held_requests = Some(Vec::new());
+        standby.advance(TICK);
+        // The refusals arrive a moment after the tick.
+        standby.time += ms(1);
+        for (id, _) in standby.held_requests.replace(Vec::new()).unwrap() {
+            standby.reply(id, StoreReply::Unavailable("full".to_owned()));
+        }
+        standby.time -= ms(1);
+    }
+    standby.held_requests = None;
+    // The first tick finds that the store works. By the second, a heartbeat may still be on its
+    // way.
+    standby.advance(2 * TICK);
+    assert_eq!(standby.store.stored.epoch, epoch);
+    standby.advance(TICK);
+    assert_ne!(standby.store.stored.epoch, epoch);
+}
+
 /// Lets ticks pass at which the store refuses batches, but stores heartbeats.
 fn refuse_batches(harness: &mut Harness, ticks: u32) {
     for _ in 0..ticks {
