@@ -444,11 +444,16 @@ impl OutageDetector {
     }
 
     /// Records that the store has no batch at all, not even an empty one. If a node has reported
-    /// leases, or does so later, the store has lost them. Call it after [`load`](Self::load).
+    /// leases, or does so later, the store has lost them. The same is true if the driver has just
+    /// seen a loss, such as a damaged batch. Call it after [`load`](Self::load).
     pub fn record_missing_batch(&mut self, now: ClusterTime) {
         if self.evidence.has_reported_leases() {
             self.evidence.record_proof_of_loss(now);
             self.lost_until = self.evidence.reported_expiration();
+        } else if self.evidence.has_just_lost_writes(now) {
+            // All holders have restarted or are out of reach, so no report may ever show the loss.
+            // See the scenario `damaged-leases-without-a-witness`.
+            self.lost_until = Some(now);
         } else {
             self.may_have_lost_leases = true;
         }
