@@ -349,14 +349,14 @@ impl MemberStates {
     pub(super) fn merge(&mut self, other: &Self, has_same_commands: bool) {
         use MemberState::{Joining, Member, Removed, Removing};
 
-        let has_deleted_more = self.deletions > other.deletions;
-        if self.deletions < other.deletions {
+        let deletions = self.deletions.cmp(&other.deletions);
+        if deletions.is_lt() {
             self.nodes
                 .retain(|name, member| !member.is_forgotten() || other.nodes.contains_key(name));
             self.deletions = other.deletions;
         }
         for (name, other) in &other.nodes {
-            if has_deleted_more
+            if deletions.is_gt()
                 && other.presence != Presence::Present
                 && !self.nodes.contains_key(name)
             {
@@ -366,7 +366,11 @@ impl MemberStates {
                 .nodes
                 .entry(name.clone())
                 .or_insert_with(|| other.clone());
-            if (own.joins, own.changes) < (other.joins, other.changes) {
+            // A node that returns after its entry was deleted counts from zero again, so the
+            // counters are only comparable between versions with the same deletions. See the test
+            // `node_that_has_returned_after_its_deletion_is_not_forgotten_by_a_merge`.
+            let counters = (own.joins, own.changes).cmp(&(other.joins, other.changes));
+            if deletions.then(counters).is_lt() {
                 own.presence = other.presence;
                 own.down = other.down;
                 own.availability_zone.clone_from(&other.availability_zone);
@@ -457,6 +461,23 @@ fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn node_that_has_returned_after_its_deletion_is_not_forgotten_by_a_merge() {
+        let [first, second]: [NodeName; 2] = ["first".into(), "second".into()];
+        let mut old = MemberStates::new(&[first.clone(), second.clone()]);
+        old.replace(&first);
+        old.forget(&first, 1);
+        let mut new = old.clone();
+        new.forget(&second, 1);
+        assert_eq!(new.get(&first), None);
+        new.join(&first);
+        for (own, other) in [(&old, &new), (&new, &old)] {
+            let mut merged = own.clone();
+            merged.merge(other, true);
+            assert_eq!(merged, new);
+        }
+    }
 
     #[test]
     fn zone_counts_as_changed_only_if_the_node_has_connected_before() {
