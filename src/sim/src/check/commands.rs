@@ -304,8 +304,10 @@ impl CommandCheck {
             expected.tables.last_id = self.last_table;
             expected.apply(change);
             self.versions.insert(version, (previous, expected));
-        } else if previous
-            .is_some_and(|previous| previous != version && !self.is_after(version, previous))
+        } else if let Some(previous) = previous
+            && previous != version
+            && !self.is_after(version, previous)
+            && lists_number_of(&record, previous)
         {
             // This version of the cluster record was stored before. A driver is allowed to store it
             // again, for example after the store has lost it, but only if it includes all commands
@@ -420,6 +422,16 @@ impl CommandCheck {
 fn read(store: &dyn Metastorage) -> Result<Option<ClusterRecord>, StoreError> {
     let catalog = if_intact(read_catalog(store))?.flatten();
     Ok(catalog.map(|catalog| catalog.record().clone()))
+}
+
+/// Whether the history of a cluster record reaches back to the number of `version`.
+///
+/// If it does not, no driver can tell whether `version` is an ancestor of the record, or was made
+/// by a command after a loss of writes. One of the two must then be given up, and the driver keeps
+/// the longer one. See the scenario `restore-beyond-the-listed-versions`.
+fn lists_number_of(record: &ClusterRecord, version: RecordVersion) -> bool {
+    let oldest = record.history.front();
+    oldest.is_some_and(|oldest| oldest.number <= version.number)
 }
 
 fn failed(first: impl Into<String>, second: impl Into<String>) -> CheckResult {
