@@ -17,7 +17,10 @@ start_node() {
     "$leasehold" node --name "node$1" --driver "$url" --listen 127.0.0.1:0 >/dev/null 2>&1 &
     nodes[$1]=$!
 }
-post() { curl -fsS -o /dev/null -X POST "$url/v1/$1"; }
+# The driver writes its admin token below this directory.
+export XDG_STATE_HOME=$place/state
+admin_curl() { sed 's/^/Authorization: Bearer /' "$XDG_STATE_HOME"/leasehold/*/*.token | curl -H @- "$@"; }
+post() { admin_curl -fsS -o /dev/null -X POST "$url/v1/$1"; }
 wait_until_served() {
     for _ in {1..180}; do
         if [[ $(curl -s "$url/v1/status") =~ \"served\":\ ?$((25 * tables))[^0-9] ]]; then
@@ -33,7 +36,7 @@ wait_until_served() {
 measure() {
     wait_until_served
     # The cluster has no zones, so the driver refuses to release these leases.
-    curl -s --rate 50/s -X POST -o /dev/null -w '%{time_total}\n' \
+    admin_curl -s --rate 50/s -X POST -o /dev/null -w '%{time_total}\n' \
         "$url/v1/leases/zone/[1-$((50 * $2))]/0/stop" >"$place/times" &
     local sender=$!
     "${@:3}"

@@ -13,6 +13,8 @@ folder=$(mktemp -d)
 stop() { for pid in $(jobs -p | tac); do kill -9 "$pid" && wait "$pid" || true; done 2>/dev/null; }
 trap 'stop; rm -rf "$folder"' EXIT
 cd "$folder"
+# The driver writes its admin token below this directory.
+export XDG_STATE_HOME=$folder/state
 
 # 40 tables and a million keys, Zipf 0.8 by its continuous approximation. The generator is MINSTD, the same in each awk.
 awk -v rows="$rows" -v max_cost="$max_cost" '
@@ -40,7 +42,8 @@ measure() {
     "$program" hot --watch --json --url "$url" >hot.json &
 
     # The leases of a drained node move when they expire. The replay begins half a second before the first one does.
-    curl -sf -o /dev/null -X POST "$url/v1/nodes/node2/drain"
+    sed 's/^/Authorization: Bearer /' "$XDG_STATE_HOME"/leasehold/*/*.token |
+        curl -fsS -H @- -o /dev/null -X POST "$url/v1/nodes/node2/drain"
     until left=$(curl -s "http://127.0.0.1:$((port + 2))/v1/leases" |
         jq -e '.time as $now | [.leases[] | select(.prolongable | not) | .expiration.physical - $now] | min'); do sleep 0.1; done
     sleep "$(jq -n "[$left - 500, 0] | max / 1000")"
