@@ -15,5 +15,3 @@ show() {
 }
 show run month --speed max --data month
 show sizes --data month
-show outages --data month
-show compare --data month

@@ -1,15 +1,15 @@
 //! Measures all tables and charts of docs/BENCHMARKS.md, stores the results in
-//! docs/benchmarks.json, and writes them into the document. Also takes the README's picture of the
-//! dashboard. Only for Linux.
+//! docs/benchmarks.json, and writes them into that document and the README. Also takes the README's
+//! picture of the dashboard. Only for Linux.
 //!
 //! ```sh
 //! # Measure everything, which takes up to an hour on a quiet machine.
 //! cargo bench --features etcd --bench publish
 //! # Measure only these tables, and keep the others.
 //! cargo bench --features etcd --bench publish -- formats sweep
-//! # Write the document from the stored results.
+//! # Write the documents from the stored results.
 //! cargo bench --features etcd --bench publish -- --stored
-//! # Check that the document has the stored results.
+//! # Check that the documents have the stored results.
 //! cargo test --features etcd --bench publish
 //! ```
 //!
@@ -33,7 +33,7 @@ use std::process::ExitCode;
 use measurement::{ALL, Origin, Outputs, PICTURE};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/BENCHMARKS.md");
+const DOCUMENTS: [&str; 2] = ["README.md", "docs/BENCHMARKS.md"];
 const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/benchmarks.json");
 
 /// The measurements that also draw a chart of their name.
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     let origin = Origin::current();
     // `cargo test` does not pass this flag.
     if !has_flag("--bench") {
-        return check_document(&outputs);
+        return check_documents(&outputs);
     }
     let known = ALL.map(|(name, _)| name);
     if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
@@ -67,9 +67,12 @@ fn main() -> ExitCode {
         let failed = failed.join(" ");
         eprintln!("error: these have failed, and keep their earlier results: {failed}");
     }
-    let document = fs::read_to_string(DOCUMENT).unwrap();
-    fs::write(DOCUMENT, document::fill(&document, &outputs)).unwrap();
-    println!("docs/BENCHMARKS.md has the results of docs/benchmarks.json");
+    for name in DOCUMENTS {
+        let path = Path::new(ROOT).join(name);
+        let document = fs::read_to_string(&path).unwrap();
+        fs::write(path, document::fill(&document, &outputs)).unwrap();
+        println!("{name} has the results of docs/benchmarks.json");
+    }
     ExitCode::from(u8::from(!failed.is_empty()))
 }
 
@@ -114,7 +117,7 @@ fn measure(names: &[String], origin: &Origin, outputs: &mut Outputs) -> Vec<&'st
     failed
 }
 
-fn check_document(outputs: &Outputs) -> ExitCode {
+fn check_documents(outputs: &Outputs) -> ExitCode {
     for (name, measurement) in ALL {
         assert_eq!(
             outputs[name].command,
@@ -122,14 +125,16 @@ fn check_document(outputs: &Outputs) -> ExitCode {
             "measure `{name}` again"
         );
     }
-    let document = fs::read_to_string(DOCUMENT).unwrap();
-    if document::fill(&document, outputs) != document {
-        eprintln!(
-            "error: docs/BENCHMARKS.md differs from docs/benchmarks.json: run \
-             `cargo bench --features etcd --bench publish -- --stored`"
-        );
-        return ExitCode::FAILURE;
+    for name in DOCUMENTS {
+        let document = fs::read_to_string(Path::new(ROOT).join(name)).unwrap();
+        if document::fill(&document, outputs) != document {
+            eprintln!(
+                "error: {name} differs from docs/benchmarks.json: run \
+                 `cargo bench --features etcd --bench publish -- --stored`"
+            );
+            return ExitCode::FAILURE;
+        }
+        println!("{name} has the results of docs/benchmarks.json: ok");
     }
-    println!("docs/BENCHMARKS.md has the results of docs/benchmarks.json: ok");
     ExitCode::SUCCESS
 }

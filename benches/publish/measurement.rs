@@ -26,10 +26,10 @@ pub const PICTURE: &str = "picture";
 
 /// All measurements, each with its name.
 pub const ALL: [(&str, Measurement); 19] = [
+    ("headline", Measurement::Program("compare --workload month")),
     ("formats", Measurement::Bench("formats")),
     ("sweep", Measurement::Bench("sweep")),
     ("ignite", Measurement::Bench("ignite")),
-    ("steps", Measurement::Program("compare --steps")),
     (
         "renewals",
         Measurement::Program("compare --workload steady --all --changed 25"),
@@ -51,8 +51,8 @@ pub const ALL: [(&str, Measurement); 19] = [
     ("month", Measurement::Script("benches/month.sh")),
     ("scale", Measurement::Bench("scale")),
     (
-        "long-run",
-        Measurement::Script("DAYS=2 benches/long-run.sh"),
+        "longest-step",
+        Measurement::Script("benches/longest-step.sh"),
     ),
     ("import", Measurement::Bench("import -- 1000")),
     ("listing", Measurement::Bench("listing")),

@@ -49,13 +49,6 @@ impl Table {
         }
     }
 
-    /// The cell of a column in the first row whose first cell begins with `row`.
-    pub fn cell(&self, row: &str, column: &str) -> &str {
-        let found = self.rows.iter().find(|cells| cells[0].starts_with(row));
-        let cells = found.unwrap_or_else(|| panic!("no row `{row}` in\n{self}"));
-        &cells[self.index_of(column)]
-    }
-
     fn index_of(&self, column: &str) -> usize {
         let index = self.header.iter().position(|title| title == column);
         index.unwrap_or_else(|| panic!("no column `{column}` in\n{self}"))

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use leasehold::{MemoryStore, MetricsCollector, Scenario, Simulation};
 
-/// One of five nodes crashes after a minute. docs/SIMULATION.md describes all settings and
+/// One of five nodes crashes after a minute. docs/SCENARIOS.md describes all settings and
 /// operations.
 const SCENARIO: &str = r#"
 [cluster]

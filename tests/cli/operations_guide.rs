@@ -1,4 +1,4 @@
-//! The examples in docs/OPERATIONS.md work.
+//! The examples in docs/OPERATIONS.md and docs/RUN.md work.
 
 use std::fs;
 use std::io::Write;
@@ -14,17 +14,19 @@ use crate::support::flags::SMALL_CLUSTER;
 use crate::support::processes::Node;
 use crate::support::stall::repeat_if_stalled;
 
-/// The first code block in a language.
-fn code_block(language: &str) -> &'static str {
-    let text = include_str!("../../docs/OPERATIONS.md");
-    let begin = text.split(&format!("```{language}\n")).nth(1).unwrap();
+const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
+
+/// The first code block of a document in a language.
+fn code_block(document: &'static str, language: &str) -> &'static str {
+    let begin = document.split(&format!("```{language}\n")).nth(1).unwrap();
     begin.split("```").next().unwrap()
 }
 
 #[test]
 fn config_file_is_valid() {
     let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("leasehold.toml"), code_block("toml")).unwrap();
+    let settings = code_block(include_str!("../../docs/RUN.md"), "toml");
+    fs::write(folder.path().join("leasehold.toml"), settings).unwrap();
     let run = "run --tables 4 --speed max --for 5s --listen 127.0.0.1:0 --config leasehold.toml";
     stdout_of(folder.path(), 0, run);
 }
@@ -32,10 +34,7 @@ fn config_file_is_valid() {
 #[test]
 #[ignore = "needs systemd-analyze"]
 fn systemd_units_are_valid() {
-    let units: Vec<_> = include_str!("../../docs/OPERATIONS.md")
-        .split("```ini\n")
-        .skip(1)
-        .collect();
+    let units: Vec<_> = OPERATIONS.split("```ini\n").skip(1).collect();
     assert_eq!(units.len(), 2);
     for unit in units {
         verify_unit(
@@ -52,8 +51,7 @@ fn systemd_units_are_valid() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn systemd_units_restart_at_once_and_pause_only_after_a_short_life() {
-    let document = include_str!("../../docs/OPERATIONS.md");
-    for unit in document.split("```ini\n").skip(1) {
+    for unit in OPERATIONS.split("```ini\n").skip(1) {
         let setting = |name: &str| {
             let mut lines = unit.lines().take_while(|line| *line != "```");
             let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -130,7 +128,7 @@ fn restore_rehearsal_succeeds_and_removes_its_files() {
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
     let mut rehearsal = Command::new("bash");
     rehearsal
-        .args(["-c", code_block("bash")])
+        .args(["-c", code_block(OPERATIONS, "bash")])
         .env("PATH", path)
         .env("TMPDIR", folder.path());
     let text = run_command(rehearsal.current_dir(folder.path()))

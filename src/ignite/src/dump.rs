@@ -1,6 +1,23 @@
 //! Parses single lines of a *dump*: the text that RocksDB's tool `ldb --hex scan` prints for the
 //! metastorage of Apache Ignite 3. Most lines are one version of one key. The importer calls this
-//! module for each line, and docs/STORE.md describes the keys and values.
+//! module for each line.
+//!
+//! A line has the form `0xKEY ==> 0xVALUE` or `0xKEY : 0xVALUE`:
+//!
+//! * `KEY` is a revision (a big-endian u64), followed by Ignite's key.
+//! * `VALUE` is a composite timestamp (a big-endian u64), a flag byte, and Ignite's value. The flag
+//!   is 1 for a value, or 0 for a tombstone, which marks a deleted key.
+//!
+//! The import keeps only the following keys of Ignite:
+//!
+//! | key | what it becomes |
+//! |---|---|
+//! | `placementdriver.leases` | a snapshot for each value, with the same revision and the same bytes |
+//! | `assignments.stable.*`, `zone.assignments.stable.*` | the replicas in the cluster record |
+//! | `dst-cfg.*` | three settings: the lease interval, the maximum skew, and the time limit for accepting a lease |
+//!
+//! If the dump does not contain these settings, the import derives the lease interval from the
+//! renewals.
 
 use std::io::Read;
 

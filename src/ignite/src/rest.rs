@@ -1,5 +1,26 @@
 //! Reads the nodes, replicas and settings of a running Apache Ignite 3 cluster from its REST API,
 //! for `leasehold import --ignite`. It sends only GET requests, so it can't change the cluster.
+//!
+//! The API gives:
+//!
+//! * The nodes and the id of the cluster. If you also import a dump, the dump must have the same
+//!   cluster id.
+//! * The *voters*, the nodes that vote on writes to Ignite's store. Any voter can become the
+//!   driver, so the import sets `drivers` to their number.
+//! * The same three settings as `dst-cfg.*`, which take precedence over a dump. Since Ignite 3.1,
+//!   it also gives `retain` if the property `metastorageCompactionDataAvailabilityTime` is set.
+//!   That value only serves forecasts: `run` and `driver` delete no history of an imported cluster
+//!   until you give them `--retain`.
+//! * The timers of the node that you connect to, from which the import calculates the setting
+//!   `detection`.
+//! * The partitions and their replicas, unless there is a dump. The API does not mark learners
+//!   (replicas without a vote), so the import assumes that every replica has a vote in its
+//!   partition.
+//!
+//! The REST API shows only the name of a distribution zone, and a dump shows only its id. If you
+//! import both, leasehold recognises each distribution zone by the nodes that hold its replicas. If
+//! two distribution zones place all replicas identically, leasehold can't tell them apart, so
+//! neither gets a name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

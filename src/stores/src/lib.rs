@@ -7,7 +7,7 @@
 //!
 //! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction.
 //! `tests/store/contract.rs` runs the same tests on each implementation, also on the one in memory.
-//! docs/STORE.md describes the files and the keys.
+//! docs/STORE.md describes the guarantees and the keys.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -142,6 +142,8 @@ documents! {
     operations: "docs/OPERATIONS.md",
     #[ignore = "slow"]
     planning: "docs/PLANNING.md",
+    run: "docs/RUN.md",
+    scenarios: "docs/SCENARIOS.md",
     #[ignore = "slow"]
     simulation: "docs/SIMULATION.md",
     sizes: "docs/SIZES.md",

@@ -136,7 +136,7 @@ fn reading() -> Vec<RouteMethod> {
             .returns::<Status>(),
         RouteMethod::get("/v1/scenario", status::scenario)
             .summary("scenario", "Scenario with the current settings")
-            .details("The format is that of scenario files, see docs/SIMULATION.md.")
+            .details("The format is that of scenario files, see docs/SCENARIOS.md.")
             .media("Success", &["application/json"]),
         RouteMethod::get("/v1/nodes", status::nodes)
             .summary("nodes", "Nodes and placement drivers")

@@ -3,6 +3,9 @@
 //!
 //! That object is normally the record itself. A record that [needs](ClusterRecord::needs) a certain
 //! release is inside an [`Envelope`] instead, which no earlier release takes for a record.
+//!
+//! The envelope has the fields `crc32`, `needs`, `identity` and `record`. The builds of 0.1.0 don't
+//! know `needs`. They fail on `identity` instead, and quote its text in their error.
 
 use semver::Version;
 use serde::{Deserialize, Serialize};

@@ -197,7 +197,17 @@ impl BatchFacts {
         }
     }
 
-    /// The stored bytes, which docs/STORE.md describes.
+    /// The stored bytes. A text is a varint for its length, followed by UTF-8.
+    ///
+    /// 1. A byte of flags. 1 says that the tables are distribution zones, and 2 that the format has
+    ///    changed. 4 says that a reason follows, and 8 that some leases have other reasons.
+    /// 2. Six varints count the leases that are not accepted, those that were not renewed, the
+    ///    growth of that number since the previous batch, those of them that name a successor, the
+    ///    created tables and the dropped tables.
+    /// 3. If there is a reason for which leases were not renewed, it is a byte with a code of the
+    ///    Rust type `EndReason`. A varint counts the other nodes that it concerns, and a text names
+    ///    the node with the most such leases.
+    /// 4. The remaining texts name operations of a simulation.
     pub(super) fn encode(&self) -> Vec<u8> {
         let has_other_reasons = self.ending.as_ref().is_some_and(|e| e.has_other_reasons);
         let mut flags = 0;

@@ -1,6 +1,21 @@
 //! The keys of the leases and the size records, the encoding of the small values beside them (such
 //! as the heartbeat and the epoch), and [`RecordError`] for values that can't be read. The parent
 //! module has a table of all keys.
+//!
+//! The small values end with a little-endian CRC-32, and their numbers are big-endian:
+//!
+//! * `lease/beat` and `lease/epoch` each contain a composite timestamp as a u64. If other drivers
+//!   may use the store, `lease/epoch` has a second u64: a random number of the driver's process, by
+//!   which it recognises its own takeover. The epoch itself is the revision at which `lease/epoch`
+//!   was written.
+//! * `lease/reach` is a u32, which lets a standby driver take over if it can reach more nodes. It
+//!   is 0 if the store answers too slowly to renew the leases in time.
+//! * `lease/waits` contains the lease interval, the maximum skew and the takeover time, each as a
+//!   u64 in milliseconds.
+//! * `lease/done` contains the id of each former holder (16 bytes), followed by a timestamp (8
+//!   bytes). The holder has confirmed that it no longer uses any lease that expires by that time.
+//! * `outage/last` has four u64 numbers: the highest outage number, the times when an outage last
+//!   ended and was last stored, and the version of the outage log.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

@@ -7,6 +7,14 @@
 //! finish within one budget.
 //!
 //! The idea comes from the liveness mode of TigerBeetle's simulator.
+//!
+//! With several drivers, repeated crashes of the store are not covered, because a driver must take
+//! each of them for a possible restore.
+//!
+//! With the default timings, the budget is 14.9 s plus three periods of the disturbance. A drain
+//! has this budget for each wave of moves, and once more. A takeover starts the budget again,
+//! because its wait is needed. But if only the store is disturbed, the check allows for just one
+//! takeover.
 
 use std::time::Duration;
 

@@ -7,7 +7,26 @@
 //!
 //! A driver knows only the stored leases and the reports that reach it from the nodes. So the check
 //! is strict after a single fault, and much more tolerant if faults have disturbed the driver or
-//! the reports. docs/SIMULATION.md states the limits for users.
+//! the reports. With the default timings, the log must meet these conditions:
+//!
+//! * Each listed partition must really have been unserved, within 3 s of the listed time. No outage
+//!   may be listed twice.
+//! * After a single fault that does not disturb the nodes' reports, each outage longer than 2 s
+//!   must be listed. After other faults, each outage longer than 12.5 s must be listed.
+//! * After a single fault, an undisturbed driver must record the start and the end to within 0.5 s.
+//!   If the driver was disturbed, the recorded end may be up to 3 s too early.
+//! * No outage may be blamed on lost writes if the store has lost none, or on a restart if none of
+//!   its nodes has just restarted. Other causes are compared with the fault only in runs with a
+//!   single fault.
+//!
+//! The checker makes exceptions for what a driver can't know. An outage may be missing if it ended
+//! just before the driver failed, or within 19 s after a takeover or a loss of writes. It may also
+//! be missing if the store lost all leases.
+//!
+//! The log may list an outage that did not happen if that outage is no longer than `max-skew`. It
+//! may also do so just after a loss of writes, or if the nodes' reports were disturbed for at least
+//! half a lease interval. In the model `ignite-3`, a lost or late reply to a renewal may be listed
+//! as an outage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

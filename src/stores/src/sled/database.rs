@@ -7,6 +7,66 @@
 //!
 //! Commits must not wait long, or leases would lapse. So long reads and deletions are divided into
 //! *slices* of about [`ROWS_PER_SLICE`] rows, between which commits can run.
+//!
+//! # How a commit is written
+//!
+//! Recovery relies on the behaviour of a *write batch*, which is a set of rows that sled writes
+//! together. After a **crash**, sled has either all of a write batch or none of it. If a write has
+//! survived the crash, all earlier writes have survived too. After a **failed write**, for example
+//! on a full disk, sled may have any part of a write batch.
+//!
+//! The files of sled are `db`, `conf`, `snap.*` and `blobs/`. The store adds four files of its own:
+//!
+//! * The *commit log*, `leasehold.log`, holds small commits whose rows are not in sled yet.
+//! * The *redo file*, `leasehold.redo`, holds a copy of rows while they are being written to sled.
+//! * The *revision file*, `leasehold.revision`, holds the last acknowledged revision.
+//! * The *marker* is an empty file, normally named `leasehold.store`. It is renamed to
+//!   `leasehold.store.suspect` when sled may contain a partial write. The store is then called
+//!   *suspect*, and is repaired at the next start.
+//!
+//! During a move, the store syncs the chunks and writes the redo file. Next, it writes the overlay
+//! as one write batch and syncs it. Finally, it removes the redo file, empties the commit log and
+//! writes the revision file.
+//!
+//! A value of more than 6 KiB is divided into chunks of up to 120 KiB. Each kind of commit is
+//! acknowledged after its last step:
+//!
+//! * A **logged commit** is used for transactions of at most 64 KiB, not counting their chunks. The
+//!   store inserts and syncs the chunks, and then appends the commit to the commit log and syncs
+//!   the log. Finally, it adds the rows to the overlay and writes the revision file.
+//! * A **direct commit** is used for larger transactions. The store first moves the overlay to
+//!   sled, and inserts the chunks. It then writes the transaction's rows as one write batch, syncs
+//!   them and writes the revision file.
+//! * A **deferred commit** is used at full speed. The store only inserts the chunks and adds the
+//!   rows to the overlay.
+//!
+//! # How the store is opened
+//!
+//! First, sled opens its file and overwrites all free segments. On Linux, the store syncs `db`
+//! before and after this. It removes the attribute `S` meanwhile, because each free segment would
+//! otherwise take a sync.
+//!
+//! The store then takes the following steps, most of them in [`Database::recover`]. The tests in
+//! `tests/store/sled/crash_points.rs` list the crash that each step repairs.
+//!
+//! 1. If the store is suspect and there is a redo file, it applies that file.
+//! 2. It reads the current revision from sled, and loads any later commits from the commit log into
+//!    the overlay. It refuses to open if a newer commit follows an invalid one, or if the log is
+//!    missing although the revision file exists.
+//! 3. If the store is suspect, it removes from sled all rows that are newer than the last complete
+//!    revision. It then syncs, and gives the marker its normal name again.
+//! 4. It removes the redo file.
+//! 5. It compares the recovered revision with the revision file. If the file has a later revision,
+//!    data was lost, and the store refuses to open. Otherwise it updates the file.
+//! 6. It cuts any incomplete commit off the commit log, and removes the chunks of revisions that
+//!    were not committed.
+//! 7. It continues any unfinished deletion of old history. `run` and `driver` also defragment a
+//!    file that is mostly free, after they have checked their settings.
+//!
+//! **Recovery does not cover every double fault.** After a failed write, the store renames the
+//! marker, and syncs the redo file and the directory. A failing disk can refuse these steps too. If
+//! the marker is not renamed, or if the machine crashes without a successful sync, the next start
+//! may keep a part of the write batch. Run `leasehold verify` in both cases.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -138,7 +198,7 @@ impl Writer {
 
 impl Database {
     /// Takes over an open sled database, reads its position and completes interrupted operations.
-    /// "Recovery" in docs/STORE.md lists the steps, and the crash that each one repairs.
+    /// The comment of this module lists the steps.
     pub(crate) fn recover(
         path: &Path,
         options: SledOptions,

@@ -13,8 +13,7 @@
 //! them.
 //!
 //! A thread deletes compacted history in *slices*, which are so small that commits hardly wait.
-//! docs/STORE.md describes the rows and the guarantees. Its section "Recovery" lists what a crash
-//! leaves at each point, with the tests.
+//! `rows.rs` describes the rows, `database.rs` the recovery, and docs/STORE.md the guarantees.
 
 mod chunks;
 mod commit;

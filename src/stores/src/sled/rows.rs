@@ -1,10 +1,50 @@
 //! How the store's history is encoded in sled. A *row* is a key-value pair of sled, and consists of
 //! a *row key* and a *record*. Each *version* of one of our keys has a row, and so does each
 //! *event*, the list of keys that a revision has changed. [`Rows`] reads them as a history for the
-//! functions in `mvcc`. The section "Rows" of docs/STORE.md has the encoding as a table.
+//! functions in `mvcc`.
 //!
 //! The record of each row, except for chunks and spacers, ends with a CRC-32 of the row key and the
 //! content. So a damaged or misplaced row is detected.
+//!
+//! All rows are in sled's default tree. Numbers are big-endian in row keys, and little-endian in
+//! records. Four rows describe the store as a whole, each with a u64:
+//!
+//! | row key | record |
+//! |---|---|
+//! | `mformat` | the version of this encoding, which must be 2 |
+//! | `mcompacted` | the revision up to which history has been deleted |
+//! | `mbytes` | the size of all keys and values in sled, plus 64 bytes for each version of a key |
+//! | `mroom` | the amount of data that is known to fit into sled's file |
+//!
+//! The row `mroom` exists only if history was deleted on a full disk. It holds the value that
+//! `mbytes` had before that deletion.
+//!
+//! The other rows hold the data:
+//!
+//! | type of row | row key | record |
+//! |---|---|---|
+//! | version | `k`, key, revision (u64) | kind (u8), revision that created the key (u64), version number (u64), content |
+//! | event | `e`, revision (u64), part (u32) | number of parts (u32), then the changed keys, each with its length (u32) |
+//! | chunk or spacer | `c`, revision (u64), slot (u32), row number (u32) | a part of a large value, or nothing for a spacer |
+//!
+//! A **version** holds the value of a key at one revision. Its content depends on its kind:
+//!
+//! * Kind 0 is a tombstone, and has no content.
+//! * Kind 1 contains the value itself.
+//! * Kind 2 refers to chunks. It contains the slot (u32), the length (u32) and the CRC-32 of the
+//!   value. The *slot* is the position of the write in its transaction.
+//!
+//! In the row key of a version, each zero byte of the key is written as the two bytes `0 255`, and
+//! the bytes `0 1` end the key. This makes the rows sort in the same order as the keys.
+//!
+//! The current revision of the store is that of the last event, or the value of `mcompacted` if
+//! there are no events. The rows of a large value begin with 9 spacers, and each chunk is followed
+//! by 18 more.
+//!
+//! A second tree, `scratch`, has a single row without a meaning. Each time that sled writes the
+//! page of this row again, it also moves another page out of a mostly empty part of its file. The
+//! store overwrites the row to keep the file small, because it runs without sled's flusher. It need
+//! not do so while it writes large values, whose many rows have the same effect.
 
 use std::iter;
 use std::ops::RangeInclusive;

@@ -1,5 +1,13 @@
 //! [`StoredBucket`]: the value that replaces the old size records of 10 minutes by their sums.
-//! docs/STORE.md describes its bytes, and `earlier_buckets.rs` reads its earlier versions.
+//! `earlier_buckets.rs` reads its earlier versions.
+//!
+//! A bucket has the version 5, a byte of flags, 45 varints (`bucket_numbers.rs`) and the samples of
+//! each format, followed by added fields like those of a size record. Field 1 has its peaks
+//! (`peaks.rs`). Field 2 has the entries of field 2 of its size records, counted back from its last
+//! batch.
+//!
+//! Versions 3 and 4 have only the sums of the measured times, so the mean of such a bucket counts
+//! as one sample.
 
 use std::time::Duration;
 

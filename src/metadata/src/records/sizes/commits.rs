@@ -120,7 +120,13 @@ pub(super) fn sorted(mut windows: Vec<CommitWindow>) -> Vec<CommitWindow> {
     windows
 }
 
-/// The stored bytes of windows that have ended by the time `now`. docs/STORE.md describes them.
+/// The stored bytes of windows that have ended by the time `now`.
+///
+/// There is one entry for each minute. It has two varints: the milliseconds from its first batch to
+/// `now`, and the number of commits. Two little-endian u16 numbers give the milliseconds from that
+/// first batch to the last one and to the slowest one. Two u32 numbers give the median and the
+/// slowest commit, in tenths of a microsecond. Measured values have fixed lengths, so the stored
+/// bytes don't depend on the speed of the machine.
 pub(super) fn encode(windows: &[CommitWindow], now: ClusterTime) -> Vec<u8> {
     let mut out = Vec::new();
     for window in windows {

@@ -1,7 +1,16 @@
-//! Packs: successive size records in one value, without loss. docs/STORE.md describes the bytes.
+//! Packs: successive size records in one value, without loss.
 //!
 //! A store needs much more time and space for 240 keys than for one value that has all their
 //! content.
+//!
+//! A pack begins with the byte 1 and the number of its records. Each record then has four varints,
+//! followed by its value. The varints are:
+//!
+//! 1. The milliseconds since the previous record.
+//! 2. The logical part of the timestamp.
+//! 3. The number of revisions since the previous record.
+//! 4. The length of the value. A length of 0 means that the record has the same value as the
+//!    previous record.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};

@@ -79,8 +79,18 @@ impl Peaks {
         self.is_partly_unknown |= later.is_partly_unknown;
     }
 
-    /// The stored bytes, which docs/STORE.md describes. Times count from `base`, the start of the
-    /// stored bucket.
+    /// The stored bytes. Times count from `base`, the start of the stored bucket.
+    ///
+    /// All numbers are varints:
+    ///
+    /// 1. A byte of flags. 1 says that the sizes are estimates, 2 that an earlier release has
+    ///    merged some of the batches, and 4 that the size record of the largest batch is known.
+    /// 2. The number of different sizes. Each size then has its distance from the previous one, and
+    ///    its number of batches.
+    /// 3. The first, the busiest and the last second, each with its time and its stored bytes.
+    /// 4. The time of the largest batch. With the flag 4, its revision, its bookkeeping bytes and
+    ///    its size record follow, without measured times and checksum. Otherwise only its size
+    ///    follows.
     pub(super) fn encode(mut self, base: ClusterTime) -> Vec<u8> {
         self.sizes.round_if_many();
         let mut flags = 0;

@@ -1,4 +1,42 @@
-//! The stored bytes of a [`SizeRecord`]. docs/STORE.md describes them.
+//! The stored bytes of a [`SizeRecord`].
+//!
+//! 1. The first byte is the version, 4. Version 3 has the same structure.
+//! 2. The second byte says why the batch was written. It has one bit for each cause in the table
+//!    below. The highest bit is set if the record includes a sample, which is a measurement of the
+//!    batch in all three formats.
+//! 3. The third byte is the code of the format, or 0 for a delta. For a snapshot in the layout
+//!    `delta`, 128 is added to the code. If the process had not stored a renewal yet, 64 is added,
+//!    so that the rates per day can leave out its start.
+//! 4. Three varints count leases. The first counts all leases in the batch. The second counts the
+//!    changed leases, where a renewal is not a change. The third says how many of the changed
+//!    leases belong to new or dropped tables.
+//! 5. Three varints give the size of the stored snapshot or delta, the size of the batch in
+//!    `naive`, and the other bytes.
+//! 6. Two varints give the estimated sizes in `compact` and `columnar`. A size is 0 if there is no
+//!    estimate, or if the batch was stored whole in that format.
+//! 7. If there is a sample, six little-endian u32 numbers follow. They are the times to encode and
+//!    to decode `naive`, `compact` and `columnar`, in tenths of a microsecond.
+//! 8. Any number of *added fields* can follow. Each has two varints, its number and its length, and
+//!    then its content. The numbers begin at 1 and ascend. A field whose content a release can't
+//!    decode counts as unknown to it.
+//!
+//! | bit | cause | meaning |
+//! |---|---|---|
+//! | 0 (lowest) | `renewal` | Leases were renewed. |
+//! | 1 | `grant` | New leases were granted. |
+//! | 2 | `publish` | Nodes have accepted their new leases. |
+//! | 3 | `deny` | Some leases will no longer be renewed. |
+//! | 4 | `remove` | Leases were removed. |
+//! | 5 | `snapshot` | An administrator asked for a snapshot. |
+//! | 6 | `confirmation` | The timings have changed, or the driver suspects lost writes and checks that the nodes receive its batches. |
+//!
+//! Field 1 has the facts that explain a large batch (`facts.rs`), and is absent if the batch only
+//! renews all leases. Field 2 has the times of earlier commits (`commits.rs`). A little-endian
+//! CRC-32 ends the value.
+//!
+//! The *other bytes* are the keys and values that were written since the previous batch, such as
+//! heartbeats. So the size records add up to all that was written, apart from the keys below
+//! `scenario/`. A deletion counts as 0 bytes.
 
 use leasehold_format::codec::Format;
 use leasehold_format::codec::reader::{self, Reader, invalid};

@@ -7,6 +7,19 @@
 //!
 //! The `Checker` calls [`AvailabilityCheck`] after each event for the outages that have just ended,
 //! and periodically for those that go on.
+//!
+//! A driver works if it runs with a correct clock, has working links to the store and to the
+//! replica, and has no fault of its writes or its watch. A replica works if its node runs with a
+//! correct clock and a healthy service, and is not leaving the cluster.
+//!
+//! If the active driver can't reach any replica of a partition, a standby may be able to help. But
+//! the standby only takes over if it reaches more nodes in total. Otherwise, the checker allows the
+//! partition to stay unserved.
+//!
+//! If the link between the driver and a holder stays faulty but another replica works, the cluster
+//! must recover without that link. The link may cause several outages, each with its own budget,
+//! but outages that are less than half a lease interval apart count as one. The model `ignite-3`
+//! does not have to recover until the fault has ended.
 
 mod group_outage;
 mod misplaced;

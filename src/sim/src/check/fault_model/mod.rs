@@ -15,6 +15,19 @@
 //! The cluster is *quiet* when all allowances have ended, and no running process has a fault. The
 //! active driver is *undisturbed* while it stays active, and reaches the store and all running
 //! nodes.
+//!
+//! With the default settings, the checker allows more than the table in these cases:
+//!
+//! * The budget is 24.7 s if faults overlap, or while a running process is disturbed, for example
+//!   by a link that loses messages.
+//! * A fault may interrupt all partitions if renewals may already be late, or if the active driver
+//!   is cut off from many nodes. The same applies in the first 3.2 s of a run.
+//! * A fault of the link to one node may delay new leases by 24.7 s in the whole cluster.
+//! * After a jump of its wall clock, a node may stop serving for 0.5 s.
+//! * After `recreate-cluster`, the driver may wait until the leases of the old cluster have
+//!   expired.
+//! * In the model `ignite-3`, the largest budget grows by `acceptance-limit`, because a lost offer
+//!   is not repeated.
 
 mod connections;
 mod delays;
@@ -825,7 +838,7 @@ fn has_last_size_record(store: &dyn Metastorage, keys: &[Bytes]) -> Result<bool,
 
 /// Whether the network duplicates a driver's requests, so that copies of its heartbeats can reach
 /// the store after the driver has failed. A standby takes the copies for new heartbeats, and may
-/// take over too late for the next renewal.
+/// take over too late for the next renewal. See the scenario `late-copies-of-heartbeats`.
 fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
     cluster
         .network()

@@ -1,5 +1,43 @@
 //! The files that a crash or a failed write leaves at one point, built by hand, and what the next
-//! open makes of them. The tables in "Recovery" of docs/STORE.md list all points with their tests.
+//! open makes of them. The steps are numbered as in the comment of `src/sled/database.rs`.
+//!
+//! The tables list all points with their tests, some of which are in other files. The tests whose
+//! names begin with `kill` end a real process at random times, and `power_loss.rs` covers the
+//! writes that a loss of power can undo.
+//!
+//! | time of the crash | what is left | what the next start does | test |
+//! |---|---|---|---|
+//! | while sled creates the files of a new store | an incomplete `conf`, and a missing or empty `db` | removes `conf`, and creates the store | `store_opens_after_sled_was_killed_during_creation_or_snapshot` |
+//! | later during the creation of a store | sled's files, but perhaps no marker, commit log or revision file | creates the missing files (only a command that creates stores, such as `run`, adds the marker) | `interrupted_creation_is_completed` |
+//! | in any commit, when only its chunks have been written | chunks to which no row refers | removes the chunks (step 6) | `value_of_an_unfinished_commit_is_removed_at_the_start` |
+//! | in a direct commit, before the sync has ended | all of the write batch, or none of it | opens at the new revision or at the previous revision | `killed_process_loses_no_acknowledged_revision` |
+//! | while a commit is appended to the commit log | a part of the commit at the end of the log | cuts off that part (step 6) | `logged_commits_are_read_again_and_an_incomplete_one_is_cut_off` |
+//! | between a logged commit and the next move | commits that are only in the commit log | loads these commits into the overlay (step 2) | `logged_commits_are_read_again_and_an_incomplete_one_is_cut_off` |
+//! | between a deferred commit and the next move | nothing of that commit, except perhaps its chunks | opens with the state of the last move | `deferred_commits_are_lost_together` |
+//! | after a sync, before the revision file is on disk | an outdated, empty or missing revision file | writes the file again (step 5) | `revision_file_can_be_outdated_but_not_damaged` |
+//! | in a move, before the write batch is on disk | the whole commit log, and all or part of the redo file | discards the redo file, and reads the commit log | `redo_file_is_ignored_after_a_crash` |
+//! | in a move, before the commit log is emptied | commits that are both in sled and in the log, and perhaps the redo file | skips these commits in the log (step 2) | `logged_commits_that_sled_has_are_skipped` |
+//! | while old history is deleted | partly deleted history, and the revision up to which it must be deleted | continues to delete from the oldest revision (step 7) | `interrupted_compaction_is_resumed`, `kills_during_deletion_and_defragmentation_lose_nothing` |
+//! | during a start, while sled writes its own index file | `snap.*.generating` | removes this file before it opens sled | `store_opens_after_sled_was_killed_during_creation_or_snapshot` |
+//! | during a start, in steps 1 to 3 | a suspect store that is partly repaired, and the redo file | repeats these steps | `failed_move_is_completed_from_the_redo_file`, `incomplete_transaction_is_removed_after_a_failed_write` |
+//! | during a start, between steps 3 and 4 | a redo file that has already been applied | discards the redo file | `logged_commits_that_sled_has_are_skipped` |
+//! | during defragmentation, before the new file is renamed | `leasehold.defragment/` and the old file, perhaps without sled's index file | reads the old file, removes the directory, and defragments again | `interrupted_defragmentation_leaves_a_complete_file`, `kills_during_deletion_and_defragmentation_lose_nothing` |
+//! | during defragmentation, after the new file is renamed | `leasehold.defragment/` and the new file, without sled's index file | reads the new file, and removes the directory | `interrupted_defragmentation_leaves_a_complete_file` |
+//! | in a restore, before the final write, which sets the store's revision | a suspect store with some or all rows of the backup | removes the rows, so that the store is empty (step 3) | `interrupted_import_leaves_an_empty_store` |
+//! | in a restore, after the final write | a suspect store with all rows | keeps the rows, and marks the store as complete | `restore_is_kept_once_its_revision_is_written` |
+//! | before the command `restore` or `import` has finished | a store in the temporary directory `.restoring-*` | reports that the directory is unfinished, and does not open that store | `interrupted_restore_leaves_no_data` |
+//!
+//! After any failed write, the store rejects all requests until it is opened again. If it was a
+//! write to sled that failed or panicked, the store also marks itself as suspect.
+//!
+//! | what failed | what is left | what the next start does | test |
+//! |---|---|---|---|
+//! | writing chunks | some of the chunks, and perhaps earlier commits in the commit log | removes the chunks, and keeps the earlier commits | `logged_commits_are_kept_after_a_failed_write_of_a_large_value`, `store_recovers_from_a_full_disk` |
+//! | the write batch of a direct commit | some rows of the commit | removes these rows (step 3) | `incomplete_transaction_is_removed_after_a_failed_write` |
+//! | the sync of a direct commit | perhaps all rows of the commit | keeps the revision if it is complete (step 3) | `complete_transaction_is_kept_after_a_failed_write` |
+//! | the write batch or the sync of a move | some changes of the move, and the redo file | completes the move (step 1) | `failed_move_is_completed_from_the_redo_file` |
+//! | writing the commit log or the redo file | the same files as after a crash, in a store that is not suspect | recovers as it does after a crash | `logged_commits_are_read_again_and_an_incomplete_one_is_cut_off`, `redo_file_is_ignored_after_a_crash` |
+//! | a move, followed by a crash of the machine before the redo file is synced | a suspect store, and an incomplete redo file | refuses to open the store | `failed_move_with_an_invalid_redo_file_is_refused` |
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -314,11 +352,10 @@ fn each_documented_point_names_tests_that_exist() {
             code += &fs::read_to_string(file).unwrap();
         }
     }
-    let document = fs::read_to_string(root.join("docs/STORE.md")).unwrap();
-    let (_, section) = document.split_once("\n### Recovery\n").unwrap();
-    let (section, _) = section.split_once("\n### ").unwrap();
+    let lines = include_str!("crash_points.rs").lines();
+    let comment = lines.map_while(|line| line.strip_prefix("//!").map(str::trim));
     let is_point = |line: &&str| line.matches(" | ").count() == 3 && !line.ends_with("| test |");
-    let points: Vec<_> = section.lines().filter(is_point).collect();
+    let points: Vec<_> = comment.filter(is_point).collect();
     assert!(!points.is_empty());
     for point in points {
         let (_, tests) = point.trim_end_matches(" |").rsplit_once(" | ").unwrap();
