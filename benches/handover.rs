@@ -122,8 +122,10 @@ fn compare_systems() {
 
 fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: Duration) -> f64 {
     let store = format!("--store etcd://{server}/leasehold-{prefix}");
+    // This etcd also has the keys of the other trials, so `init` asks who compacts its history.
     let init = Command::new(env!("CARGO_BIN_EXE_leasehold"))
         .args(format!("init {store} {timings}").split_whitespace())
+        .args(["--history-compaction", "driver"])
         .output();
     assert!(
         init.as_ref().is_ok_and(|output| output.status.success()),
