@@ -17,9 +17,9 @@ fn typing_the_values_of_a_workload_changes_nothing() {
     let shape = "--tables 1000 --partitions 25 --zones 0 --zone-partitions 25 --nodes 3";
     for (workload, history) in [
         ("reference", "--age 5s --churn 0"),
-        ("steady", "--age 10d --churn 0"),
-        ("churn", "--age 10d --churn 5"),
-        ("ignite", "--age 1h --churn 0"),
+        ("steady", "--churn 0"),
+        ("churn", "--churn 5"),
+        ("ignite", "--churn 0"),
     ] {
         assert_eq!(
             sizes(&format!("--workload {workload} {shape} {history}")),
@@ -76,12 +76,13 @@ fn varied_reference_keeps_its_saving_but_is_not_quoted_against_the_ticket() {
 }
 
 #[test]
-fn age_gives_the_size_that_a_run_of_that_age_stores() {
+fn compact_grows_with_the_ages_up_to_the_given_one() {
     for (flags, kilobytes) in [
         ("--age 0s", 127),
         ("--age 5s --workload steady", 127),
-        ("--age 20s", 152),
-        ("--age 1h", 177),
+        // A duration takes another byte from 16.4 s on, and from 35 minutes on.
+        ("--age 20s", 138),
+        ("--age 1h", 162),
     ] {
         let bytes = sizes(flags)["compact_bytes"].as_u64().unwrap();
         assert!(bytes.abs_diff(kilobytes * 1000) < 1000, "{flags}: {bytes}");

@@ -193,18 +193,16 @@ fn setting_without_an_effect_is_refused_or_named() {
     let run = format!("{RUN} --store memory --for 1s");
     for command in [run.as_str(), "plan", "check steady --for 10s"] {
         let command = format!("{command} --tables 2");
-        for name in ["snapshot-every", "zone-partitions"] {
-            let refused = leasehold(path, &format!("{command} --{name} 8"));
-            assert_eq!(refused.code, 2, "{command} --{name}");
-            fs::write(path.join("unused.toml"), format!("{name} = 8")).unwrap();
-            let output = leasehold(path, &format!("{command} --config unused.toml"));
-            let warning = output.stderr;
-            assert_eq!(output.code, 0, "{warning}");
-            assert!(
-                warning.contains(&format!("`{name}` has no effect")),
-                "{command}: {warning}"
-            );
-        }
+        let refused = leasehold(path, &format!("{command} --zone-partitions 8"));
+        assert_eq!(refused.code, 2, "{command}");
+        fs::write(path.join("unused.toml"), "zone-partitions = 8").unwrap();
+        let output = leasehold(path, &format!("{command} --config unused.toml"));
+        let warning = output.stderr;
+        assert_eq!(output.code, 0, "{warning}");
+        assert!(
+            warning.contains("`zone-partitions` has no effect"),
+            "{command}: {warning}"
+        );
     }
 }
 

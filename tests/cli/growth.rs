@@ -113,12 +113,12 @@ fn csv_without_starts_takes_its_ages_from_the_flag_and_says_so() {
         assert_eq!(page.matches(NOTE).count(), 1);
     }
 
-    let young = json_of(path, 0, "compare kafka.csv --steps --json");
-    assert_eq!(young["assumed_starts"]["leases"], 20);
-    assert_eq!(young["assumed_starts"]["max_age_ms"], 5_000);
+    let old = json_of(path, 0, "compare kafka.csv --steps --json");
+    assert_eq!(old["assumed_starts"]["leases"], 20);
+    assert_eq!(old["assumed_starts"]["max_age_ms"], 2_592_000_000_u64);
     let sweep = json_of(path, 0, "compare kafka.csv --age 5s,30d --json");
     let [first, second] = [2, 7].map(|index| sweep["results"][index]["bytes"].as_u64());
-    assert_eq!(first, young["compact_bytes"].as_u64());
+    assert_eq!(second, old["compact_bytes"].as_u64());
     assert!(second > first, "{sweep}");
 }
 

@@ -8,6 +8,7 @@
 
 #[cfg(unix)]
 mod access;
+mod ages;
 mod all_clear;
 mod backup;
 #[cfg(target_os = "linux")]
@@ -47,6 +48,7 @@ mod import;
 #[cfg(unix)]
 mod instance_file;
 mod interface;
+mod layouts;
 mod leases_flag;
 mod limits;
 mod listings;

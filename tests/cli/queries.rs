@@ -46,6 +46,7 @@ fn sizes_are_read_from_a_directory() {
         "is_startup",
         "leases",
         "naive_bytes",
+        "other_bytes",
         "record_bytes",
         "revision",
         "stored_bytes",

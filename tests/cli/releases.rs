@@ -167,11 +167,47 @@ fn each_remaining_operation_of_a_stopped_scenario_runs_once() {
 
 #[test]
 fn largest_batches_and_slow_commits_are_kept() {
-    let (_, restored) = Restored::of_each_release("peaks").next().unwrap();
+    let (_, mut restored) = Restored::of_each_release("peaks").next().unwrap();
+    // That release has not said that the time of its last commit is unknown.
+    restored.expected["/summary/commits"]["slowest_is_lower_bound"] = true.into();
     restored.succeed("verify --data d");
     let report = restored.ask("sizes --largest 5");
     for (pointer, expected) in restored.expected.as_object().unwrap() {
         assert_eq!(report.pointer(pointer), Some(expected), "{pointer}");
+    }
+}
+
+#[test]
+fn sizes_with_deltas_and_assumed_ages_are_kept() {
+    let (_, restored) = Restored::of_each_release("layouts").next().unwrap();
+    restored.succeed("verify --data d");
+    let report = restored.ask("sizes --by 1h");
+    for (pointer, expected) in restored.expected.as_object().unwrap() {
+        assert_eq!(report.pointer(pointer), Some(expected), "{pointer}");
+    }
+    let text = restored.succeed("sizes --data d");
+    assert!(text.contains("ages of up to 2d for 30 leases"), "{text}");
+}
+
+#[test]
+fn earlier_sizes_with_deltas_are_known_only_where_deltas_were_stored() {
+    for (_, restored) in Restored::of_each_release("deltas") {
+        let summary = &restored.ask("sizes --by 1h")["summary"];
+        let formats = &summary["formats"];
+        assert_eq!(
+            formats["columnar"]["bytes_with_deltas"],
+            summary["record_bytes"]
+        );
+        assert!(formats["naive"]["bytes_with_deltas"].as_u64() > summary["record_bytes"].as_u64());
+    }
+    for (_, restored) in Restored::of_each_release("whole") {
+        let formats = &restored.ask("sizes --by 1h")["summary"]["formats"];
+        assert_eq!(
+            formats["compact"].get("bytes_with_deltas"),
+            Some(&Value::Null)
+        );
+        let text = restored.succeed("sizes --data d");
+        assert!(text.contains("- an unknown figure"), "{text}");
     }
 }
 

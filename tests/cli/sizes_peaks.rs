@@ -95,9 +95,18 @@ fn default_output_and_list_fit_the_terminal() {
     let text = stdout_of(&folder, 0, "sizes --data d");
     assert!(text.lines().count() <= 24, "{text}");
     assert_fits_80_columns(&text);
-    for part in ["Largest batch: ", "p99 ", "Busiest", "commit  slowest"] {
+    for part in [
+        "Largest batch: ",
+        "p99 ",
+        "≥ a lower bound",
+        " commit ",
+        " slowest",
+    ] {
         assert!(text.contains(part), "{text}");
     }
+    assert!(stdout_of(&folder, 0, "sizes --data d --all").contains("Busiest second: "));
+    let seconds = stdout_of(&folder, 0, "sizes --data d --since 2m --by 5s");
+    assert!(!seconds.contains("slowest"), "{seconds}");
     let list = stdout_of(&folder, 0, "sizes --data d --largest 3");
     assert_fits_80_columns(&list);
     assert!(list.contains("are merged, so the list has only"), "{list}");

@@ -35,7 +35,8 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
         assert_eq!(report.matches(size).count(), 1, "{report}");
     }
     assert!(report.contains("\ncompact is 37× smaller than naive.\n"));
-    assert!(report.contains(" rounds, without a store.") && !report.contains("delta"));
+    assert!(report.contains(" rounds, without a store."));
+    assert!(report.contains("\nAs a delta, a renewal takes 24 bytes, "));
     assert_eq!(
         cells(&report, "format").join(" "),
         "bytes vs. naive encode vs. naive decode vs. naive"
@@ -197,7 +198,7 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
         let folder = folder();
         let output = leasehold(folder.path(), format!("{RUN} {flags}").trim_end());
         let messages = output.stderr;
-        let forecast = "this run stores about 427.05 kB in 1m";
+        let forecast = "this run stores about 427.17 kB in 1m";
         assert_eq!(messages.contains(forecast), format == "naive", "{messages}");
         // The stored cluster continues in the same way, and needs no new snapshot.
         stdout_of(folder.path(), 0, RUN);
@@ -246,7 +247,7 @@ fn long_run_at_full_speed_says_how_much_it_will_store() {
     process.kill();
     let messages = messages.replace('\n', " ");
     assert!(
-        messages.contains("stores about 22.79 GB in 300d")
+        messages.contains("stores about 22.84 GB in 300d")
             && messages.contains("--format columnar"),
         "{messages}"
     );
@@ -289,20 +290,16 @@ fn summary_and_sizes_begin_with_the_same_result() {
             output.contains(&format!("{:.2} kB", stored / 1e3)),
             "{output}"
         );
-        assert!(
-            !output.contains("snapshot") && !output.contains("delta"),
-            "{output}"
-        );
-        assert_eq!(cells(output, "naive ")[..2], ["17.70", "kB"]);
-        for format in ["compact", "columnar"] {
-            assert_eq!(
-                cells(output, format)[0],
-                sizes["formats"]["bytes"][format].to_string()
-            );
+        // A stored batch has a header of 14 bytes, except in `columnar`.
+        assert_eq!(cells(output, "naive ")[..2], ["17.72", "kB"]);
+        for (format, header) in [("compact", 14), ("columnar", 0)] {
+            let bytes = sizes["formats"]["bytes"][format].as_u64().unwrap();
+            assert_eq!(cells(output, format)[0], (bytes + header).to_string());
         }
     }
+    let whole = |format| cells(&table, format)[2];
     assert!(
-        cells(&table, "columnar").contains(&"≈") && !cells(&table, "compact").contains(&"≈"),
+        whole("columnar") == "≈" && whole("compact") != "≈",
         "{table}"
     );
 }

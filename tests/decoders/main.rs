@@ -107,7 +107,7 @@ fn prefixes_are_refused(decoder: &Decoder) {
         // These samples have no checksum, and are also valid without their last added fields.
         let max_accepted = match decoder.name {
             "size record" => 2,
-            "size bucket" => 1,
+            "size bucket" => 2,
             _ => 0,
         };
         assert!(

@@ -25,7 +25,7 @@ use leasehold_metadata::records::facts::{BatchFacts, EndReason, Ending};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
 use leasehold_metadata::records::sizes::{
-    FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket,
+    FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket, UnstoredLog,
 };
 use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
@@ -438,8 +438,17 @@ fn size_records() -> [SizeRecord; 3] {
             is_estimate: true,
             encode_us: time,
             decode_us: time,
+            ..FormatFigures::default()
         };
         row.set_formats([figures; 3].into());
+        if kind == RecordKind::Full {
+            let none = LeaseBatch::default();
+            row.set_delta_position(
+                UnstoredLog::new(&none, 300)
+                    .after(&none, 301, 64)
+                    .position(),
+            );
+        }
         if kind == RecordKind::Snapshot {
             row.set_facts(BatchFacts {
                 not_renewed: 9_000,

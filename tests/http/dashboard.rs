@@ -92,7 +92,8 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     wait_for_text("health", "^All 1,000 partitions served$");
     wait_for_text("saving", r"^\d\d× smaller than naive$");
     wait_for_text("saving-details", "stored as compact: .*B instead of .*B$");
-    wait_for_text("format-naive", "^naive 177 kB");
+    wait_for_text("format-naive", r"^naive 177 kB ≈ \d");
+    wait_for_text("formats-notes", r"With deltas, it is \d+ % of");
     wait_for_text(
         "format-compact",
         r"^compact stored\d.*× smaller.* [µm]s.* [µm]s",
@@ -111,7 +112,7 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     // Seven buttons are for the selected node, one is for the driver, and one for the largest
     // batch.
     assert_eq!(count_on_screen(".overview button"), 9);
-    let misleading = "document.body.innerText.match(/snapshot|delta|not served/i)";
+    let misleading = "document.body.innerText.match(/snapshot|not served/i)";
     assert!(browser.value(misleading).is_null());
     let asks_for_peers = "performance.getEntries().some(({ name }) => name.endsWith('v1/peers'))";
     assert_eq!(browser.value(asks_for_peers), false);
@@ -119,7 +120,7 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     // The range applies to the headline, the table and the charts.
     browser.value("import('./page/range.js').then((module) => module.zoom(1e9, 2e9))");
     wait_for_text("saving", "^No batches in this range$");
-    wait_for_text("format-naive", "^naive – – –");
+    wait_for_text("format-naive", "^naive – – – –");
     for id in ["sizes", "encoding", "decoding"] {
         wait_for_lines(id, 0);
     }

@@ -11,7 +11,6 @@ use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::setting::Key;
-use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::{self, LEASE_PREFIX};
@@ -208,14 +207,7 @@ impl Basis {
 
     /// Refuses the given settings that have no effect, or warns of them.
     pub(crate) fn check_effects(&self) -> Result<(), CommandError> {
-        let mut config = self.scenario.config();
-        let swarm = self.scenario.swarm.as_ref();
-        if swarm.is_some_and(|swarm| swarm.draws("layout")) {
-            // The layout is random, so some of the seeds store deltas, and the settings for deltas
-            // do have an effect.
-            config.store.layout = Layout::Delta;
-        }
-        for warning in self.settings.check_effects(&config)? {
+        for warning in self.settings.check_effects(&self.scenario.config())? {
             print_message(&wrapped_text(&format!("warning: {warning}")));
         }
         Ok(())
@@ -310,7 +302,17 @@ impl Basis {
             assumes_table_leases.then_some(tables),
             assumes_holders.then_some(holders),
         ];
-        replicas.chain(assumptions.into_iter().flatten().map(str::to_owned))
+        replicas
+            .chain(assumptions.into_iter().flatten().map(str::to_owned))
+            .chain(self.ages_note())
+    }
+
+    /// A note if an import has made up the ages of the leases.
+    pub(crate) fn ages_note(&self) -> Option<String> {
+        let state = self.scenario.initial_state.as_ref()?;
+        Some(wrapped_text(
+            &state.catalog.record().assumed_ages?.to_string(),
+        ))
     }
 
     /// Adds the settings in `names` to a JSON report, as `settings.values`, `settings.assumed` and

@@ -26,7 +26,7 @@ use crate::args::ignite::IgniteArgs;
 use crate::args::shell;
 use crate::backup::NewDataDirectory;
 use crate::input::{Input, Payload, check_doubt};
-use crate::lease_input::{ColumnArgs, batch_of_listing, warn_of_json};
+use crate::lease_input::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::live;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
@@ -50,7 +50,7 @@ const MAX_ROWS: usize = 12;
 /// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a
 /// running cluster of Apache Ignite 3. It sends only GET requests, and all nodes must be up.
 /// Ignite's REST API does not show the leaseholders, so the import assumes that the leases are
-/// spread evenly.
+/// spread evenly, and gives them random ages.
 ///
 /// To get the real leases with their history and outages, import a dump of a node's metastorage,
 /// either alone or together with --ignite. You can make the dump with RocksDB's `ldb --hex scan`,
@@ -77,6 +77,8 @@ pub(crate) struct Import {
     files: Vec<PathBuf>,
     #[command(flatten)]
     columns: ColumnArgs,
+    #[command(flatten)]
+    age: AgeArgs,
     /// Data directory to create. An existing directory must be empty
     #[arg(long, value_name = "DIR", default_value = shell::DEFAULT_DATA)]
     data: PathBuf,
@@ -118,6 +120,7 @@ impl Import {
             let store = directory.create_store()?;
             let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
             importer.set_lenient(self.lenient);
+            importer.set_max_age(self.age.max_age());
             if let Some(api) = &api {
                 importer.read_cluster(api)?;
             }
@@ -127,6 +130,7 @@ impl Import {
             importer.finish()?
         };
         directory.finish()?;
+        self.age.warn_if_unused(summary.assumed_starts);
         let data = self.data.display().to_string();
         if !self.json {
             return output::print(&match &list {
@@ -184,6 +188,7 @@ impl Import {
             )));
         }
         let file = self.columns.read(&name, &mut whole, MAX_BATCH_BYTES);
+        let mut assumed_ages = None;
         let (batch, notes, listing) = match file.map_err(|error| hint_at_hex(error, &start))? {
             LeaseFile::Binary(bytes) => {
                 add_batch(name, bytes, self.lenient, importer)?;
@@ -194,12 +199,14 @@ impl Import {
                 (batch, Vec::new(), None)
             }
             LeaseFile::Listing(listing) => {
-                let (batch, notes) = batch_of_listing(&name, &listing)?;
+                let max_age = self.age.max_age();
+                assumed_ages = listing.assumed_ages(max_age);
+                let (batch, notes) = batch_of_listing(&name, &listing, max_age)?;
                 (batch, notes, Some(listing.summary().clone()))
             }
         };
         self.check_only_file(&name, "a list of leases")?;
-        importer.add_list(name, &batch)?;
+        importer.add_list(name, &batch, assumed_ages)?;
         Ok(Some(ImportedList {
             naive_bytes: naive_size(&batch) as u64,
             notes,
@@ -402,7 +409,11 @@ fn describe(summary: &Summary, data: &str) -> String {
     };
     let objects = list_objects(&summary.objects);
     let data = shell::flag("data", data);
-    format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan{data}`.\n")
+    let ages = summary
+        .assumed_starts
+        .map(|ages| paragraph(&ages.to_string()));
+    let ages = ages.unwrap_or_default();
+    format!("{text}\n{objects}\n{note}\n{ages}Continue with `leasehold plan{data}`.\n")
 }
 
 /// The printed list of what was imported. Each distribution zone gets its own line, and tables with

@@ -1,16 +1,25 @@
-//! The file of leases that `compare`, `encode` and `import` read, and its flag `--columns`.
+//! The file of leases that `compare`, `encode` and `import` read, and its flags `--columns` and
+//! `--age`.
 
 use std::io::Read;
+use std::time::Duration;
 
 use leasehold_compare::gaps::with_consecutive_partitions;
 use leasehold_compare::lease_file::LeaseFile;
-use leasehold_compare::listing::{ColumnNames, DEFAULT_AGE, Listing};
+use leasehold_compare::listing::{ColumnNames, Listing};
 use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_text::json_lines;
 
+use crate::args::usage::describe_source;
 use crate::input::refuse_delta_or_backup;
 use crate::output::{CommandError, Context, counted, short_duration, warn};
+
+/// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
+/// much older.
+const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ColumnArgs {
@@ -48,6 +57,37 @@ impl ColumnArgs {
     }
 }
 
+/// The flag `--age` of `encode` and `import`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AgeArgs {
+    /// Give each lease without a start a random age of up to this time [default: 30d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    age: Option<Duration>,
+}
+
+impl AgeArgs {
+    pub(crate) fn max_age(&self) -> Duration {
+        self.age.unwrap_or(DEFAULT_AGE)
+    }
+
+    /// Warns if the flag is given, although no age has been `assumed`.
+    pub(crate) fn warn_if_unused(&self, assumed: Option<AssumedAges>) {
+        if self.age.is_some() && assumed.is_none() {
+            warn("--age has no effect, because each lease has a start");
+        }
+    }
+}
+
+pub(crate) fn parse_age(text: &str) -> Result<Duration, String> {
+    let age = leasehold_format::duration::parse(text).map_err(|error| describe_source(&error))?;
+    if age > MAX_AGE {
+        return Err("the age must be at most 50 years".to_owned());
+    }
+    // Round down to milliseconds, the resolution of lease times. Otherwise two different ages in a
+    // list could give the same batch.
+    Ok(Duration::from_millis(age.millis()))
+}
+
 /// Warns if the JSON lines of the file `name` have probably not given the intended batch.
 pub(crate) fn warn_of_json(name: &str, batch: &LeaseBatch) {
     if let Some(problem) = json_lines::warning(batch) {
@@ -60,17 +100,18 @@ pub(crate) fn warn_of_json(name: &str, batch: &LeaseBatch) {
 pub(crate) fn batch_of_listing(
     name: &str,
     listing: &Listing,
+    max_age: Duration,
 ) -> Result<(LeaseBatch, Vec<String>), CommandError> {
     for problem in listing.warnings() {
         warn(format_args!("{name}: {problem}"));
     }
-    let mut batch = listing.to_batch(DEFAULT_AGE).context(name)?;
+    let mut batch = listing.to_batch(max_age).context(name)?;
     let mut notes = listing.summary().notes();
-    if let leases @ 1.. = listing.count_without_start() {
+    if let Some(ages) = listing.assumed_ages(max_age) {
         notes.push(format!(
-            "The file has no `start` for {}, so the ages are random, up to {}.",
-            counted(leases as u64, "lease"),
-            short_duration(DEFAULT_AGE)
+            "The file has no `start` for {}, so the ages are assumed to be random, up to {} (--age).",
+            counted(ages.leases, "lease"),
+            short_duration(max_age)
         ));
     }
     if count_gaps(&batch) > 0 {

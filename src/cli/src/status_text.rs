@@ -6,18 +6,20 @@
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::status::{FormatMeasurement, FormatSample, Status};
+use leasehold_daemon::status::{FormatMeasurement, Status};
 use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::Layout;
-use leasehold_metadata::records::sizes::SizeSummary;
+use leasehold_metadata::records::sizes::{ByFormat, SizeSummary};
 use serde_json::{Value, json};
 
 use crate::continuation::{Position, position_text};
+use crate::format_table::{FormatTable, LatestBatch};
+use crate::marks::explain_marks;
 use crate::output::{
-    Table, against_naive, bytes, count, counted, decimal, factor, misread_warning, rounded_micros,
-    short_duration, wrapped_text,
+    against_naive, bytes, count, counted, decimal, factor, misread_warning, paragraph,
+    rounded_micros, short_duration, wrapped_text,
 };
-use crate::stored_text::{TIMES_NOTE, describe_stored};
+use crate::stored_text::describe_stored;
 
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
@@ -249,10 +251,7 @@ pub(crate) fn summary(
         describe_outages(status),
         caveats.describe_unstored_outages(status),
         describe_misread_batches(status),
-        status
-            .format_sample
-            .as_ref()
-            .map_or(String::new(), describe_formats),
+        describe_formats(status, stored),
         describe_commits(status),
         caveats.describe_broken_assumptions(),
     )
@@ -310,11 +309,7 @@ fn describe_result(status: &Status, stored: &SizeSummary, is_continued: bool) ->
     } else {
         "in all"
     };
-    format!(
-        "{}\nIn the naive format, the batches of this run would have taken {}.",
-        describe_stored(stored, scope),
-        bytes(stored.naive_bytes as f64),
-    )
+    describe_stored(stored, scope)
 }
 
 /// Whether the scenario has ended, on a new line. Empty if there is no scenario with an end.
@@ -418,32 +413,44 @@ fn describe_misread_batches(status: &Status) -> String {
     format!("\n{}", misread_warning(&batches))
 }
 
-/// The table of bytes and times by format, after an empty line.
-fn describe_formats(sample: &FormatSample) -> String {
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let title = format!("a whole batch of {}", counted(sample.leases, "lease"));
-    let mut text = Table::of(&sample.formats)
-        .left(&title, |row| row.format.clone())
-        .right("size", |row| {
-            or_dash(row.bytes.map(|size| bytes(size as f64)))
-        })
-        .right("encode", |row| or_dash(row.encode_us.map(rounded_micros)))
-        .right("decode", |row| or_dash(row.decode_us.map(rounded_micros)))
-        .text();
-    text += TIMES_NOTE;
-    text.push('\n');
-    for row in &sample.formats {
-        if let Some(note) = &row.note {
-            text += &wrapped_text(&format!("{}: {note}", row.format));
-            text.push('\n');
-        }
+/// The table of the formats, after an empty line. Empty if no batch was stored.
+fn describe_formats(status: &Status, stored: &SizeSummary) -> String {
+    if stored.rows == 0 {
+        return String::new();
     }
+    let mut summary = stored.clone();
+    let mut notes = Vec::from_iter(status.assumed_starts.map(|ages| ages.to_string()));
+    let latest = status.format_sample.as_ref().map(|sample| {
+        let measured = ByFormat::from(sample.formats.each_ref());
+        ByFormat::from_fn(|format| {
+            let measured = measured[format];
+            summary.formats[format].encode_us = measured.encode_us;
+            summary.formats[format].decode_us = measured.decode_us;
+            notes.extend(measured.note.iter().map(|note| format!("{format}: {note}")));
+            LatestBatch {
+                format,
+                bytes: measured.bytes,
+            }
+        })
+    });
+    let table = FormatTable {
+        summary: &summary,
+        latest,
+    };
+    let text = table.text(false) + &paragraph(&table.describe_deltas());
+    let marks = explain_marks(&text).unwrap_or_default();
+    notes.insert(0, format!("{} {marks}", table.describe_method(false)));
+    let notes = notes
+        .iter()
+        .map(|note| note.trim())
+        .filter(|note| !note.is_empty());
+    let text = text + &notes.map(paragraph).collect::<String>();
     format!("\n\n{}", text.trim_end())
 }
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::status::{CommitTimes, Percentiles, UnservedPeriod};
+    use leasehold_daemon::status::{CommitTimes, FormatSample, Percentiles, UnservedPeriod};
     use leasehold_format::codec::Format;
 
     use super::*;

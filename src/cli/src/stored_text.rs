@@ -5,9 +5,6 @@ use leasehold_metadata::records::sizes::SizeSummary;
 
 use crate::output::{against_naive, bytes, counted, wrapped_text};
 
-/// The note that is printed below each table with the encoding and decoding times of the formats.
-pub(crate) const TIMES_NOTE: &str = "The times are medians of the codecs alone, without a store.";
-
 /// The number and the formats of the batches with their saving, and a line with the stored bytes.
 /// `scope` says what these bytes are the total of, for example `in all`.
 pub(crate) fn describe_stored(summary: &SizeSummary, scope: &str) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::model::batch::{BatchError, LeaseBatch};
 use leasehold_format::model::ids::{GroupId, GroupKind};
-use leasehold_format::model::shape::Shape;
+use leasehold_format::model::shape::{Shape, Starts};
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::{Workload, WorkloadConfig};
 
@@ -23,8 +23,9 @@ pub struct Generator {
     pub zones: Objects,
     /// The number of nodes, at least 1.
     pub nodes: u32,
-    /// The age of the oldest leases, at most 50 years.
-    pub age: Duration,
+    /// Gives each lease a random age of up to this time, which is at most 50 years. With `None`,
+    /// the leases have the ages of the named workload, where those of a table start together.
+    pub age: Option<Duration>,
     /// The percentage of recently changed leases.
     pub churn: u64,
 }
@@ -124,7 +125,9 @@ impl Generator {
                     tables: Objects::new(config.tables, config.partitions),
                     zones,
                     nodes: config.nodes,
-                    age: Duration::from_millis(config.age),
+                    age: config
+                        .is_like_reference
+                        .then(|| Duration::from_millis(config.age)),
                     churn: config.churn.unwrap_or(0) / 10,
                 })
             }
@@ -133,11 +136,19 @@ impl Generator {
                 tables: Objects::new(Shape::IGNITE.tables, Shape::IGNITE.partitions),
                 zones,
                 nodes: Shape::IGNITE.nodes,
-                age: Duration::from_millis(Shape::IGNITE.age),
+                age: None,
                 churn: Shape::IGNITE.moved,
             }),
             Sample::Live(_) => None,
         }
+    }
+
+    /// The age of the oldest leases.
+    pub fn max_age(&self) -> Duration {
+        let own = self
+            .workload
+            .map_or(Shape::IGNITE.age, |workload| workload.config().age);
+        self.age.unwrap_or(Duration::from_millis(own))
     }
 
     /// Generates a batch with these parameters. Equal parameters give equal batches.
@@ -158,12 +169,14 @@ impl Generator {
     }
 
     fn generate_tables(&self, objects: Objects) -> LeaseBatch {
+        let age = self.max_age().millis();
         let batch = match self.workload {
             Some(workload) => WorkloadConfig {
                 tables: objects.count,
                 partitions: objects.partitions,
                 nodes: self.nodes,
-                age: self.age.millis(),
+                age,
+                start_spread: self.age.map_or(workload.config().start_spread, |_| age),
                 churn: (self.churn > 0).then_some(10 * self.churn),
                 ..workload.config()
             }
@@ -172,7 +185,10 @@ impl Generator {
                 tables: objects.count,
                 partitions: objects.partitions,
                 nodes: self.nodes,
-                age: self.age.millis(),
+                age,
+                starts: self
+                    .age
+                    .map_or(Shape::IGNITE.starts, |_| Starts::Independent),
                 moved: self.churn,
                 ..Shape::IGNITE
             }

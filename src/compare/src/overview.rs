@@ -100,10 +100,13 @@ impl Overview {
 
     /// The title, the table, the number of rounds and the notes.
     pub fn text(&self) -> String {
+        self.text_with(&format!("\n{}", self.method()))
+    }
+
+    /// The line that says how the times were measured.
+    pub fn method(&self) -> String {
         let rounds = self.times.rounds.count;
-        self.text_with(&format!(
-            "The times are medians of {rounds} rounds, without a store.\n"
-        ))
+        format!("The times are medians of {rounds} rounds, without a store.\n")
     }
 
     /// The whole report as text: the title, the table, then `lines`, in which the caller says how
@@ -111,6 +114,6 @@ impl Overview {
     pub fn text_with(&self, lines: &str) -> String {
         let table = self.table();
         let (facts, notes) = (paragraphs(&self.facts), paragraphs(&self.notes));
-        format!("{}:\n{facts}\n{table}\n{lines}{notes}", self.description)
+        format!("{}:\n{facts}\n{table}{lines}{notes}", self.description)
     }
 }

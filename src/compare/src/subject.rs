@@ -14,8 +14,8 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, DecodeError, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::Workload;
+use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_text::json_lines::{self, MAX_LEASES};
@@ -28,7 +28,7 @@ use thiserror::Error;
 use crate::gaps::{Gaps, describe_gaps, with_consecutive_partitions};
 use crate::generator::Generator;
 use crate::lease_file::{LeaseFile, MAX_FILE_BYTES};
-use crate::listing::{ColumnNames, DEFAULT_AGE, Listing, ListingSummary};
+use crate::listing::{ColumnNames, Listing, ListingSummary};
 
 /// The default batch, which is fitted to the sizes in IGNITE-23496.
 pub const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
@@ -65,8 +65,8 @@ impl AgedSizes {
     }
 
     fn of_generator(mut generator: Generator) -> Option<Self> {
-        Self::of(generator.age, |age| {
-            generator.age = age;
+        Self::of(generator.max_age(), |age| {
+            generator.age = Some(age);
             generator.generate().ok()
         })
     }
@@ -74,27 +74,6 @@ impl AgedSizes {
     /// The saving of `compact` in words, such as `23× smaller than naive`.
     pub fn saving(self) -> String {
         against_naive(self.compact_bytes as u64, self.naive_bytes as u64)
-    }
-}
-
-/// Describes the leases for which a listing gives no start. They get random ages instead.
-#[derive(Clone, Debug, Serialize)]
-pub struct AssumedStarts {
-    /// The number of leases without a start.
-    pub leases: usize,
-    /// The highest age that these leases get, milliseconds.
-    pub max_age_ms: u64,
-    #[serde(skip)]
-    file: Arc<Listing>,
-}
-
-impl AssumedStarts {
-    /// A sentence for the report, which says that the sizes depend on the assumed ages.
-    pub fn note(&self) -> String {
-        format!(
-            "The result depends on --age, because the file has no `start` for {}.",
-            counted(self.leases as u64, "lease")
-        )
     }
 }
 
@@ -106,11 +85,12 @@ pub struct Subject {
     description: String,
     batch: LeaseBatch,
     is_reference: bool,
-    /// The age of the oldest leases, if a generator has made the batch with other parameters than
-    /// those of a named workload.
+    /// The age of the oldest leases, if a generator has given each lease a random one.
     generated_age: Option<Duration>,
     aged: Option<AgedSizes>,
-    assumed_starts: Option<AssumedStarts>,
+    assumed_ages: Option<AssumedAges>,
+    /// The listing, if it lacks some starts.
+    without_starts: Option<Arc<Listing>>,
     gaps: Option<Gaps>,
     listing: Option<ListingSummary>,
     /// Warnings about the input file, such as a missing column.
@@ -168,7 +148,7 @@ impl Subject {
             .generate()
             .map_err(|error| SubjectError(format!("{name}: {error}")))?;
         Ok(Self {
-            generated_age: Some(generator.age),
+            generated_age: generator.age,
             aged,
             ..Self::new(name, batch)?
         })
@@ -179,7 +159,8 @@ impl Subject {
     /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, a CSV
     /// with the columns `table,partition,holder,start,expiration`, or the listing of another
     /// database. In the last two, the partitions of each table are renumbered from 0, and they can
-    /// have names. The times are optional: a lease without a start is assumed to be up to 5 s old.
+    /// have names. The times are optional: a lease without a start is assumed to be up to 30 days
+    /// old.
     ///
     /// # Errors
     /// If the file can't be read, is invalid, leaves a holder open, or is larger than 1 GiB. The
@@ -237,15 +218,12 @@ impl Subject {
         subject.gaps = gaps;
         subject.listing = Some(file.summary().clone());
         subject.problems = file.warnings().to_vec();
-        if let leases @ 1.. = file.count_without_start() {
+        subject.assumed_ages = file.assumed_ages(age);
+        if subject.assumed_ages.is_some() {
             subject.aged = AgedSizes::of(age, |age| {
                 Some(with_consecutive_partitions(&file.to_batch(age).ok()?))
             });
-            subject.assumed_starts = Some(AssumedStarts {
-                leases,
-                max_age_ms: age.millis(),
-                file,
-            });
+            subject.without_starts = Some(file);
         }
         Ok(subject)
     }
@@ -254,10 +232,10 @@ impl Subject {
     /// no start is assumed, the copy is unchanged.
     #[doc(hidden)]
     pub fn with_age(&self, age: Duration) -> Result<Self, SubjectError> {
-        let Some(assumed) = &self.assumed_starts else {
+        let Some(file) = &self.without_starts else {
             return Ok(self.clone());
         };
-        Self::from_listing(&self.name, Arc::clone(&assumed.file), age)
+        Self::from_listing(&self.name, Arc::clone(file), age)
             .map_err(|error| SubjectError(format!("{}: {error}", self.name)))
     }
 
@@ -278,7 +256,8 @@ impl Subject {
             is_reference: false,
             generated_age: None,
             aged: None,
-            assumed_starts: None,
+            assumed_ages: None,
+            without_starts: None,
             listing: None,
             problems: Vec::new(),
             doubt: None,
@@ -323,11 +302,32 @@ impl Subject {
         self.aged
     }
 
-    /// Describes the leases whose starts had to be made up. `None` unless the subject is a listing
-    /// that lacks some starts.
+    /// Describes the leases whose starts had to be made up, now or by an import.
     #[doc(hidden)]
-    pub fn assumed_starts(&self) -> Option<&AssumedStarts> {
-        self.assumed_starts.as_ref()
+    pub fn assumed_ages(&self) -> Option<AssumedAges> {
+        self.assumed_ages
+    }
+
+    /// Says that the leases are those of a cluster whose import has assumed these ages.
+    #[doc(hidden)]
+    pub fn imported_with(self, assumed_ages: Option<AssumedAges>) -> Self {
+        Self {
+            assumed_ages,
+            ..self
+        }
+    }
+
+    /// A sentence which says that the sizes depend on assumed ages, but not on which.
+    #[doc(hidden)]
+    pub fn ages_note(&self) -> Option<String> {
+        let ages = self.assumed_ages?;
+        Some(match self.without_starts {
+            Some(_) => format!(
+                "The result depends on --age, because the file has no `start` for {}.",
+                counted(ages.leases, "lease")
+            ),
+            None => ages.to_string(),
+        })
     }
 
     /// How the listing was read. `None` unless the subject is one.
@@ -348,12 +348,10 @@ impl Subject {
             .listing()
             .map(ListingSummary::notes)
             .unwrap_or_default();
-        if let Some(assumed) = &self.assumed_starts {
-            let age = short_duration(Duration::from_millis(assumed.max_age_ms));
-            notes.push(format!(
-                "{} The assumed ages are random, up to {age}.",
-                assumed.note()
-            ));
+        notes.extend(self.ages_note());
+        if let Some(ages) = self.assumed_ages.filter(|_| self.without_starts.is_some()) {
+            let age = short_duration(ages.max_age);
+            notes.push(format!("The assumed ages are random, up to {age}."));
         }
         notes
     }
@@ -406,7 +404,6 @@ impl Subject {
             .map(|(node, _)| node.name)
             .collect();
         parts.push(counted(names.len() as u64, "node"));
-        // Generated leases can be old and yet have started together, which would hide their age.
         let age = self.generated_age.filter(|age| !age.is_zero());
         parts.push(match (age, profile.granted_within_ms) {
             (Some(age), _) => format!("granted up to {} ago", short_duration(age)),

@@ -33,7 +33,7 @@ use crate::compaction_monitor::CompactionMonitor;
 use crate::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use crate::sample_recorder::SampleRecorder;
 use crate::state_machine::{Recovered, StateMachine};
-use crate::store_client::{CallTiming, CompletedCall, OpenStore, StoreClient, StoreEvent};
+use crate::store_client::{CallContext, CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::view::View;
 use crate::view_updater::ViewUpdater;
 
@@ -417,11 +417,13 @@ impl EventLoop {
         self.view.on_call(&call.request);
         let retry = self.waits_for_refused_calls.then(|| call.clone());
         let time_left = self.end - self.machine.now();
-        let timing = CallTiming {
-            is_near_end: time_left <= self.machine.cluster_settings().timings.lease_interval,
+        let settings = self.machine.cluster_settings();
+        let context = CallContext {
+            snapshot_every: settings.store.snapshot_every,
+            is_near_end: time_left <= settings.timings.lease_interval,
             simulated_wait: self.machine.simulated_wait(&call),
         };
-        let Some(completed) = self.store.request(call, timing) else {
+        let Some(completed) = self.store.request(call, context) else {
             return Ok(());
         };
         if retry.is_some() && completed.is_refused() {

@@ -44,6 +44,7 @@ pub mod recovery;
 mod sample_recorder;
 pub mod server;
 pub mod settings;
+mod size_additions;
 pub mod state_machine;
 pub mod status;
 pub mod store_client;

@@ -166,6 +166,11 @@ impl SampleRecorder {
         Self { source, last: None }
     }
 
+    /// Whether real time decides which size records get a sample.
+    pub(crate) const fn is_in_real_time(&self) -> bool {
+        matches!(self.source, SampleSource::Thread(_))
+    }
+
     /// The times to encode and decode in three formats, to be added to the size record of `write`.
     /// The sizes in the result are not set. Returns `None` for most writes, because no sample is
     /// due.

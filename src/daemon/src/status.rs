@@ -5,6 +5,7 @@
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::StoreSettings;
 use schemars::JsonSchema;
@@ -41,6 +42,8 @@ pub struct Status {
     /// A batch is stored in full if it would be the delta with this number. Successive renewals
     /// count as one delta.
     pub snapshot_every: u64,
+    /// For a cluster that was imported without the starts of its leases: the ages that they got.
+    pub assumed_starts: Option<AssumedAges>,
     /// Speed of cluster time: a factor, or `max`.
     pub speed: String,
     /// Seed of the cluster.
@@ -115,7 +118,7 @@ pub struct Status {
     pub encode_us: u64,
     /// Time to check and decode the latest batch and to compare it with the previous one,
     /// microseconds. A simulation that is faster than real time leaves out whole batches that only
-    /// renew, because it does not decode them.
+    /// renew, because it does not decode them. 0 until a batch has been decoded.
     pub decode_us: u64,
     /// Time that the store took to write the latest batch, microseconds. It includes a simulated
     /// delay.

@@ -23,9 +23,7 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
-use leasehold_metadata::records::sizes::{
-    CommitWindow, ComparedFormats, MERGED_BUCKET, PendingCommits, SizeEstimator, UnrecordedBytes,
-};
+use leasehold_metadata::records::sizes::{MERGED_BUCKET, PendingCommits, UnrecordedBytes};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
@@ -38,6 +36,7 @@ use tracing::warn;
 use crate::DaemonError;
 use crate::history_pins::HistoryPins;
 use crate::sample_recorder::SampleRecorder;
+use crate::size_additions::{Estimators, LastSizeRecord, SizeRecordAdditions};
 
 /// An open store.
 #[derive(Clone)]
@@ -114,9 +113,10 @@ pub(crate) struct StoreClient {
     threads: Option<Threads>,
     history_pins: HistoryPins,
     samples: SampleRecorder,
-    /// Estimates the size of each batch in other formats, for its size record. That can take long,
-    /// so it is shared with the calls that write a batch and runs on their threads.
-    size_estimator: Arc<Mutex<SizeEstimator>>,
+    /// Estimating can take long, so it runs on the threads of the calls that write a batch.
+    estimators: Arc<Mutex<Estimators>>,
+    /// The size record of the latest batch that this process knows.
+    last_size_record: Option<LastSizeRecord>,
     /// Whether this process has stored a renewal. Until then, its size records are marked as part
     /// of the start-up.
     has_renewed: bool,
@@ -134,9 +134,11 @@ pub(crate) struct StoreClient {
     unmatched_batches: BTreeMap<Revision, ReceivedBatch>,
 }
 
-/// What the event loop knows about the time of a call.
+/// What the event loop knows about a call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CallTiming {
+pub(crate) struct CallContext {
+    /// The setting `snapshot-every`, also in the layout `full`.
+    pub snapshot_every: u32,
     /// Whether the process ends within a lease interval, so that a batch may be its last one.
     pub is_near_end: bool,
     /// How long an injected fault has delayed the call so far.
@@ -261,10 +263,14 @@ impl StoreClient {
         samples: SampleRecorder,
     ) -> Result<Self, StoreError> {
         let watcher = LeaseWatcher::new(&*store.store, revision, leases.map(|(state, _)| state))?;
+        let last_size_record = leases.and_then(|(state, update)| {
+            LastSizeRecord::read(&*store.store, state, update.time.time())
+        });
         Ok(Self {
             store,
             samples,
-            size_estimator: Arc::default(),
+            estimators: Arc::default(),
+            last_size_record,
             has_renewed: false,
             commits: PendingCommits::default(),
             unrecorded: Arc::clone(&watcher.unrecorded),
@@ -328,7 +334,7 @@ impl StoreClient {
     pub(crate) fn request(
         &mut self,
         mut call: StoreCall,
-        timing: CallTiming,
+        context: CallContext,
     ) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
         let is_optional = is_optional(&call.request);
@@ -353,13 +359,13 @@ impl StoreClient {
             });
         }
         let additions = match &call.request {
-            StoreRequest::Write(write) => Some(self.additions_for(write, timing.is_near_end)),
+            StoreRequest::Write(write) => Some(self.additions_for(write, context)),
             _ => None,
         };
         let completed = self.run(StoreEvent::CallCompleted, move |store| {
             let mut completed = execute_call(store, call, additions);
             if let Some(write) = &mut completed.write {
-                write.add_simulated_delay(timing.simulated_wait);
+                write.add_simulated_delay(context.simulated_wait);
             }
             completed
         })?;
@@ -379,15 +385,21 @@ impl StoreClient {
         Some(completed)
     }
 
-    fn additions_for(&mut self, write: &BatchWrite, is_near_end: bool) -> SizeRecordAdditions {
+    fn additions_for(&mut self, write: &BatchWrite, context: CallContext) -> SizeRecordAdditions {
         let times = self.samples.times_for(write);
         // A size record that equals the one before it takes almost no space in a pack. So the times
         // of commits go into one that differs anyway: one with a sample, or the first of a pack.
         let pack_of = |time: ClusterTime| time.floor_to(MERGED_BUCKET);
         let begins_pack = self.commits.oldest().map(pack_of) < Some(pack_of(write.time.time()));
-        let are_commits_due = times.is_some() || begins_pack || is_near_end;
+        // In real time, the slowest commit is stored at once, because the process can be stopped
+        // long before the next sample. A fast simulation must store the same bytes on any machine.
+        let has_peak = self.samples.is_in_real_time() && self.commits.has_new_peak();
+        let are_commits_due = times.is_some() || begins_pack || context.is_near_end || has_peak;
+        let previous = self.last_size_record;
         SizeRecordAdditions {
-            size_estimator: Arc::clone(&self.size_estimator),
+            estimators: Arc::clone(&self.estimators),
+            previous_position: previous.and_then(|last| last.position_before(write)),
+            snapshot_every: context.snapshot_every,
             times,
             commits: are_commits_due.then(|| self.commits.windows()),
             unrecorded_bytes: lock(&self.unrecorded).for_write(write),
@@ -461,6 +473,7 @@ impl StoreClient {
         let mut stored = Vec::new();
         if write.is_stored() {
             self.has_renewed |= write.is_renewal;
+            self.last_size_record = Some(LastSizeRecord::of(&write.row));
             self.commits.remove(write.row.commits());
             self.commits.add(write.row.time, write.store_time);
             write.stored_at = Some(ReplyTime {
@@ -536,6 +549,7 @@ impl StoreClient {
     ) -> Option<StoredBatch> {
         let batch = self.unmatched_batches.remove(&revision)?;
         let row = *row?;
+        self.last_size_record = Some(LastSizeRecord::of(&row));
         let write = WriteStats {
             is_renewal: row.is_renewal(),
             row,
@@ -575,39 +589,6 @@ fn is_optional(request: &StoreRequest) -> bool {
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
     ) || matches!(request, StoreRequest::SwapRecord(swap) if swap.creates_tables())
-}
-
-/// The parts of a batch's size record that the driver does not know, and that this process adds
-/// before the write.
-struct SizeRecordAdditions {
-    size_estimator: Arc<Mutex<SizeEstimator>>,
-    times: Option<ComparedFormats>,
-    commits: Option<Vec<CommitWindow>>,
-    unrecorded_bytes: u64,
-    is_startup: bool,
-}
-
-impl SizeRecordAdditions {
-    /// Completes the size record of a write. After many changes, this encodes the whole batch in
-    /// two formats.
-    fn add_to(self, row: &mut SizeRecord, write: &BatchWrite) {
-        let mut estimator = lock(&self.size_estimator);
-        // This is the first batch of an epoch. Another driver may have stored batches that the
-        // estimator has not seen, so it must start afresh.
-        if write.previous_time.is_none() {
-            estimator.reset();
-        }
-        let mut formats = estimator.estimate(&write.batch, write.cause.changed());
-        if let Some(times) = self.times {
-            formats.set_times(times);
-        }
-        row.set_formats(formats);
-        if let Some(commits) = self.commits {
-            row.set_commits(commits);
-        }
-        row.add_bookkeeping(self.unrecorded_bytes);
-        row.is_startup = self.is_startup;
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

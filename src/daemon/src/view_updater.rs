@@ -155,6 +155,9 @@ impl ViewUpdater {
             grant_progress: None,
         };
         updater.show_settings(cluster.process_settings());
+        view.update_status(|status| {
+            status.assumed_starts = cluster.catalog().record().assumed_ages;
+        });
         if let Some((state, update)) = stored {
             updater.count_changes(cluster, update);
             view.set_leases(update.clone());
@@ -824,6 +827,8 @@ impl ViewUpdater {
         self.status_logged_at = cluster.now();
         self.status_logged_at_real = Some(now());
         let status = self.view.status();
+        // A time is 0 until it has been measured, and is then left out.
+        let measured = std::num::NonZero::<u64>::new;
         info!(
             elapsed_s = status.elapsed_ms / 1000,
             revision = status.revision,
@@ -834,9 +839,9 @@ impl ViewUpdater {
             expired = status.expired,
             record_bytes = status.record_bytes,
             naive_bytes = status.naive_bytes,
-            encode_us = status.encode_us,
-            decode_us = status.decode_us,
-            store_us = status.store_us,
+            encode_us = measured(status.encode_us),
+            decode_us = measured(status.decode_us),
+            store_us = measured(status.store_us),
             "running"
         );
     }

@@ -7,6 +7,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::row::Row;
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::facts::EndReason;
 
 use crate::renewal::RenewalPlan;
@@ -22,17 +23,11 @@ pub(crate) struct EndReasons {
 impl EndReasons {
     /// Remembers the reasons for the leases that a batch denies.
     pub(crate) fn add_denials(&mut self, plan: &RenewalPlan) {
-        if plan.cause.denied == 0 {
-            return;
+        for group in &plan.stopped {
+            self.denied.insert(*group, EndReason::Released);
         }
-        for (group, lease) in plan.changes.leases().iter() {
-            if lease.as_ref().is_some_and(|lease| !lease.prolongable) {
-                let reason = match plan.stopped.binary_search(group) {
-                    Ok(_) => EndReason::Released,
-                    Err(_) => EndReason::Balancing,
-                };
-                self.denied.insert(*group, reason);
-            }
+        for group in &plan.moved {
+            self.denied.insert(*group, EndReason::Balancing);
         }
     }
 
@@ -71,6 +66,7 @@ fn problem_of(node: &Incarnation, roster: &Roster) -> Option<EndReason> {
     if roster.up.is_leaving(node) {
         Some(EndReason::Stopping)
     } else if roster.up.id_of(&node.name).is_none() {
+        inject!(DownCalledRestarted, return Some(EndReason::Restarted));
         Some(EndReason::Down)
     } else if !roster.up.is_alive(node.id) {
         Some(EndReason::Restarted)

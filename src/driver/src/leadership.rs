@@ -206,7 +206,7 @@ impl Leadership {
         roster: &Roster,
         step: &mut Step<'_>,
     ) {
-        self.writer.load(stored, step.now);
+        self.writer.load(stored, roster, step.now);
         self.leases.recheck_all(roster);
         let written_at = stored.batch_time.map(HybridTimestamp::time);
         step.recorder

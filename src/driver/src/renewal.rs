@@ -47,6 +47,7 @@ use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::facts::TableChanges;
 use leasehold_metadata::records::request::WriteCause;
 
 use crate::leases::LeaseTable;
@@ -108,12 +109,16 @@ pub(crate) struct RenewalPlan {
     /// The groups whose lease this batch denies on a request of the holder or of an operator, in
     /// ascending order.
     pub stopped: Vec<GroupId>,
+    /// The groups whose lease this batch denies because the driver moves it.
+    pub moved: Vec<GroupId>,
     /// How many leases each node has with the grants planned so far. `None` until the first grant
     /// needs these numbers, because counting them is costly.
     shares: Option<Shares>,
     /// The reasons for writing the batch, with the number of changes of each kind. If there is no
     /// reason, no batch is written.
     pub cause: WriteCause,
+    /// The tables of the leases that `cause.for_tables` counts.
+    pub tables: TableChanges,
     /// The number of groups that need a lease, but have no replica on a node that could take it.
     pub without_candidate: usize,
     /// Whether a group has to wait for its grant, because too many offers are unanswered.
@@ -125,6 +130,13 @@ pub(crate) struct RenewalPlan {
     /// put off no replacement. A replacement is put off after an acknowledgement gap, because
     /// another driver may have renewed the lease meanwhile, in a write that the store has lost.
     pub delayed_until: Option<LocalTime>,
+}
+
+impl RenewalPlan {
+    fn count_first_lease(&mut self, group: GroupId) {
+        self.cause.for_tables += 1;
+        self.tables.created.insert(group.into());
+    }
 }
 
 impl<'a> RenewalPlanner<'a> {
@@ -413,7 +425,9 @@ impl<'a> RenewalPlanner<'a> {
                 let is_published = self.draft.publish(row);
                 plan.is_held_back |= !is_published;
                 plan.cause.published += u32::from(is_published);
-                plan.cause.for_tables += u32::from(is_published && is_first_lease);
+                if is_published && is_first_lease {
+                    plan.count_first_lease(group);
+                }
                 return;
             }
             Some(GrantDecision::Redirect(leader)) => Some(leader.clone()),
@@ -508,6 +522,7 @@ impl<'a> RenewalPlanner<'a> {
                 plan.cause.removed += 1;
                 if assignment.is_none() {
                     plan.cause.for_tables += 1;
+                    plan.tables.dropped.insert(group.into());
                 }
             }
             return;
@@ -540,7 +555,9 @@ impl<'a> RenewalPlanner<'a> {
             sent: self.time,
         };
         plan.cause.granted += 1;
-        plan.cause.for_tables += u32::from(predecessor.is_first_lease);
+        if predecessor.is_first_lease {
+            plan.count_first_lease(group);
+        }
         plan.negotiations.push(Negotiation {
             holder,
             offer,
@@ -583,6 +600,7 @@ impl<'a> RenewalPlanner<'a> {
                 && self.draft.deny(row, Some(successor.name.clone()))
             {
                 plan.cause.denied += 1;
+                plan.moved.push(lease.group);
             }
         }
     }

@@ -16,18 +16,19 @@
 //!
 //! A delta that only renews has about 30 bytes, so it always fits.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::ids::{NodeName, ObjectId};
 use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_injected_bugs::inject;
-use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::catalog::storage_policy::{StorageFormat, is_snapshot_due};
 use leasehold_metadata::catalog::timings::{Timings, Waits};
-use leasehold_metadata::records::facts::BatchFacts;
+use leasehold_metadata::records::facts::{BatchFacts, TableChanges};
 use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents};
 
 use crate::end_reasons::EndReasons;
@@ -69,6 +70,9 @@ pub(crate) struct BatchWriter {
     /// What is unusual about the last batch that this driver has stored.
     facts: BatchFacts,
     end_reasons: EndReasons,
+    /// The tables that existed when the driver read the leases from the store. If one of them
+    /// needs leases, that is not because it is new: the store may have lost them, for example.
+    loaded_tables: BTreeSet<ObjectId>,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
     /// The number of writes that have failed in a row, which sets the back-off. All failures in
@@ -108,7 +112,7 @@ struct SentWrite {
 
 impl BatchWriter {
     /// Takes the stored leases as the base of the next write, after a takeover or a write conflict.
-    pub(crate) fn load(&mut self, stored: &StoreContents, now: LocalTime) {
+    pub(crate) fn load(&mut self, stored: &StoreContents, roster: &Roster, now: LocalTime) {
         self.is_loss_suspected = false;
         self.stored_at = now;
         self.snapshot_format = stored.snapshot_format;
@@ -116,6 +120,9 @@ impl BatchWriter {
         self.has_stored_waits = false;
         self.facts = BatchFacts::default();
         self.end_reasons = EndReasons::default();
+        let groups = roster.assignments.iter().map(|(group, _)| *group);
+        let first_groups = groups.filter(|group| group.partition() == 0);
+        self.loaded_tables = first_groups.map(ObjectId::from).collect();
         self.naive_bytes = naive_size(stored.delta_log.batch()) as u64;
     }
 
@@ -195,9 +202,14 @@ impl BatchWriter {
         let (stored, batch) = (next.stored().batch(), next.batch());
         self.end_reasons.add_denials(&plan);
         let reasons = self.end_reasons.in_batch(batch, roster);
-        let mut facts = self
-            .facts
-            .next(stored, batch, plan.cause.for_tables > 0, reasons);
+        let are_tables_new = plan.tables.created.is_disjoint(&self.loaded_tables);
+        inject!(OldTablesCalledNew, let are_tables_new = true);
+        let tables = if are_tables_new {
+            &plan.tables
+        } else {
+            &TableChanges::default()
+        };
+        let mut facts = self.facts.next(batch, tables, reasons);
         facts.is_new_format = record_kind != RecordKind::Delta
             && self.snapshot_format.is_some()
             && !self.has_snapshot_in(storage.format);
@@ -230,14 +242,14 @@ impl BatchWriter {
         if self.has_only_deltas() && self.snapshot_format.is_some() && !self.snapshot_requested {
             return RecordKind::Delta;
         }
-        // A reader must apply all deltas since the last snapshot. So a new snapshot is due when
-        // there are `snapshot_every` of them, or when they have changed more leases than the batch
-        // has. A delta that only renews takes the place of the previous such delta, so renewals
-        // don't add up.
         let needs_snapshot = self.snapshot_requested
             || !self.has_snapshot_in(storage.format)
-            || next.stored().next_index(next.changed()) >= storage.snapshot_every.into()
-            || self.changed_since_snapshot + next.changed().len() > next.batch().len();
+            || is_snapshot_due(
+                storage.snapshot_every,
+                next.stored().next_index(next.changed()),
+                self.changed_since_snapshot + next.changed().len(),
+                next.batch().len(),
+            );
         match storage.snapshot_every {
             ..=1 => RecordKind::Full,
             _ if needs_snapshot => RecordKind::Snapshot,

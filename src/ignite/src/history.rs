@@ -15,10 +15,11 @@ use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::percentile::percentile_of_counts;
-use leasehold_metadata::records::facts::EndReason;
+use leasehold_metadata::records::facts::{EndReason, TableChanges};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::SizeEstimator;
+use leasehold_metadata::records::sizes::{SizeEstimator, UnstoredLog};
 use leasehold_metadata::records::{
     BATCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, SizeRecord, encode_time, size_key,
 };
@@ -40,6 +41,8 @@ pub(crate) struct History {
     /// caused by a new table.
     new_groups: GroupSet,
     sizes: SizeEstimator,
+    /// What the batches would take in the layout `delta`. `None` before the first batch.
+    deltas: Option<UnstoredLog>,
 }
 
 /// A summary of the batches that have been stored so far. It exists from the first batch on.
@@ -66,6 +69,7 @@ impl History {
             batches: None,
             new_groups: GroupSet::default(),
             sizes: SizeEstimator::default(),
+            deltas: None,
         })
     }
 
@@ -132,7 +136,9 @@ impl History {
             .batches
             .as_ref()
             .map_or(&batch, |batches| &batches.leases);
-        let (cause, prolonged_until) = find_cause(previous, &batch, &mut self.new_groups);
+        let mut tables = TableChanges::default();
+        let (cause, prolonged_until) =
+            find_cause(previous, &batch, &mut self.new_groups, &mut tables);
         let naive_bytes = naive_size(&batch) as u64;
         let kind = (RecordKind::Full, format);
         let bytes = record.len() as u64;
@@ -141,9 +147,20 @@ impl History {
         size_record.revision = revision;
         if let Some(batches) = &self.batches {
             let facts = batches.last.facts();
-            size_record.set_facts(facts.next(previous, &batch, cause.for_tables > 0, end_reason));
+            size_record.set_facts(facts.next(&batch, &tables, end_reason));
         }
         size_record.set_formats(self.sizes.estimate(&batch, cause.changed()));
+        let normalized = batch.clone().normalized();
+        let deltas = match &self.deltas {
+            Some(log) => log.after(
+                &normalized,
+                revision,
+                StorageFormat::default().snapshot_every,
+            ),
+            None => UnstoredLog::new(&normalized, revision),
+        };
+        size_record.set_delta_position(deltas.position());
+        self.deltas = Some(deltas);
         if let Some(batches) = &self.batches {
             let heartbeats = revision.saturating_sub(batches.last.revision + 1);
             size_record.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
@@ -227,11 +244,13 @@ fn end_reason(row: &Row) -> EndReason {
     }
 }
 
-/// Why a batch was written, and the latest expiration of the leases that it prolongs.
+/// Why a batch was written, and the latest expiration of the leases that it prolongs. Adds the new
+/// and the dropped tables to `tables`.
 fn find_cause(
     old: &LeaseBatch,
     new: &LeaseBatch,
     new_groups: &mut GroupSet,
+    tables: &mut TableChanges,
 ) -> (WriteCause, Option<HybridTimestamp>) {
     let mut cause = WriteCause::default();
     let mut prolonged_until = None;
@@ -268,6 +287,11 @@ fn find_cause(
         };
         if is_for_tables {
             cause.for_tables += 1;
+            match pair {
+                (_, Some(after)) => tables.created.insert(after.group().into()),
+                (Some(before), None) => tables.dropped.insert(before.group().into()),
+                (None, None) => false,
+            };
         }
     }
     cause.renewal = prolonged_until.is_some();

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{BufRead, BufReader, Read};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_embed::clock::wall_clock;
 use leasehold_exchange::message::{NAME_RULES, is_name};
@@ -24,6 +25,7 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_metadata::catalog::members::MAX_NODES;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::counted::{count, counted};
@@ -131,6 +133,9 @@ pub struct Importer<'a> {
     running: Option<RunningCluster>,
     /// Whether the leases come from a list, which says nothing about the driver that gave them.
     is_list: bool,
+    /// The highest age of the leases that are made up for a running cluster.
+    max_age: Duration,
+    assumed_ages: Option<AssumedAges>,
     /// Whether a batch of the dump is imported even if its bytes leave a doubt.
     is_lenient: bool,
     /// Number of batches of the dump that were imported despite a doubt.
@@ -162,6 +167,8 @@ impl<'a> Importer<'a> {
             cluster_id: None,
             running: None,
             is_list: false,
+            max_age: DEFAULT_AGE,
+            assumed_ages: None,
             is_lenient: false,
             doubtful_batches: 0,
             warnings: 0,
@@ -172,6 +179,12 @@ impl<'a> Importer<'a> {
     /// written, with a warning. By default, the line of such a batch counts as damaged.
     pub fn set_lenient(&mut self, is_lenient: bool) {
         self.is_lenient = is_lenient;
+    }
+
+    /// Sets the highest age of the leases that are made up for a running cluster.
+    #[doc(hidden)]
+    pub fn set_max_age(&mut self, max_age: Duration) {
+        self.max_age = max_age;
     }
 
     /// Reads the nodes, replicas and settings of a running cluster, and blocks until it has
@@ -201,17 +214,21 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Stores a batch of made-up leases that start now. This is for an import without a dump,
+    /// Stores a batch of made-up leases. This is for an import without a dump,
     /// because Ignite's REST API does not show the real leases.
     fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
         let failed = |why: &dyn Display| input_error(self.place(), why);
         let time = HybridTimestamp::new(wall_clock().to_cluster_time().millis(), 0)
             .map_err(|error| failed(&error))?;
-        let batch = LeaseBatch::from_leases(&cluster.assume_leases(time))
+        let batch = LeaseBatch::from_leases(&cluster.assume_leases(time, self.max_age))
             .map_err(|error| failed(&error))?;
         let payload = codec::encode(Format::CompactV1, &batch).map_err(|error| failed(&error))?;
         let decoded = codec::decode(&payload).map_err(|error| failed(&error))?;
         cluster.ignite.has_assumed_holders = true;
+        self.assumed_ages = Some(AssumedAges {
+            leases: batch.len() as u64,
+            max_age: self.max_age,
+        });
         self.assignments = std::mem::take(&mut cluster.assignments);
         self.revision += 1;
         Ok(self.add_batch(time, &payload, decoded)?)
@@ -246,12 +263,18 @@ impl<'a> Importer<'a> {
     }
 
     /// Imports the leases of any system, as a simulated cluster with leasehold's own driver and
-    /// default settings. They must be the only input. `name` is used in messages.
+    /// default settings. They must be the only input. `name` is used in messages. `assumed_ages`
+    /// says which starts the caller has made up.
     ///
     /// # Errors
     /// If the store can't be written, or there are too many leases or holders.
     #[doc(hidden)]
-    pub fn add_list(&mut self, name: String, leases: &LeaseBatch) -> Result<(), ImportError> {
+    pub fn add_list(
+        &mut self,
+        name: String,
+        leases: &LeaseBatch,
+        assumed_ages: Option<AssumedAges>,
+    ) -> Result<(), ImportError> {
         let failed = |why: &dyn Display| input_error(name.clone(), why);
         if leases.len() > MAX_LIST_LEASES {
             return Err(failed(&format_args!(
@@ -280,6 +303,7 @@ impl<'a> Importer<'a> {
         let decoded =
             codec::decode_lenient(Some(format), &payload).map_err(|error| failed(&error))?;
         self.is_list = true;
+        self.assumed_ages = assumed_ages;
         self.add_single_batch(name, &payload, decoded)
     }
 
@@ -573,7 +597,9 @@ impl<'a> Importer<'a> {
                 running.as_ref(),
             )
         };
-        let catalog = Catalog::new(record.map_err(|error| input_error(self.name, error))?);
+        let mut record = record.map_err(|error| input_error(self.name, error))?;
+        record.assumed_ages = self.assumed_ages;
+        let catalog = Catalog::new(record);
         swap_record(self.store, None, &catalog)?;
         let partitions = catalog.tables().group_count();
         let gaps = (partitions > batches.last.leases).then(|| {
@@ -619,6 +645,7 @@ impl<'a> Importer<'a> {
             nodes: catalog.members().names(),
             voters: record.ignite.voters.clone(),
             has_assumed_holders: record.ignite.has_assumed_holders,
+            assumed_starts: record.assumed_ages,
             replicas: replicas
                 .filter(|first| objects.iter().all(|object| object.replicas == *first)),
             objects,

@@ -9,6 +9,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupKind, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::Assignments;
 use leasehold_metadata::catalog::ignite::IgniteCluster;
 use uuid::Uuid;
@@ -34,9 +36,10 @@ impl RunningCluster {
         self.ignite.timers.detection(self.nodes.len() as u32)
     }
 
-    /// Makes up a lease for each partition, which starts at `time`. Each goes to the replica that
-    /// has the fewest leases of that zone or table so far.
-    pub(crate) fn assume_leases(&self, time: HybridTimestamp) -> Vec<Lease> {
+    /// Makes up a lease for each partition, which has a random age of up to `max_age` at `time`.
+    /// Each goes to the replica that has the fewest leases of that zone or table so far.
+    pub(crate) fn assume_leases(&self, time: HybridTimestamp, max_age: Duration) -> Vec<Lease> {
+        let mut random = SplitMix64::new(0);
         let expiration = time.plus(self.settings.timings(None).lease_interval);
         let mut of_object = BTreeMap::<_, u64>::new();
         let mut total = BTreeMap::<_, u64>::new();
@@ -49,10 +52,11 @@ impl RunningCluster {
             *of_object.entry(name).or_default() += 1;
             *total.entry(name).or_default() += 1;
             let (name, id) = (name.clone(), *self.nodes.get(name)?);
+            let age = Duration::from_millis(random.below(max_age.millis().saturating_add(1)));
             Some(Lease::new(
                 *group,
                 &Incarnation { name, id },
-                time,
+                HybridTimestamp::from_time(time.time() - age),
                 expiration,
             ))
         });

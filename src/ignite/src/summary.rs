@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::{ClusterTime, as_millis};
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metastorage::store::Revision;
 use serde::Serialize;
 
@@ -45,6 +46,9 @@ pub struct Summary {
     /// Whether the import has read only the REST API. That shows neither leases nor the ids of
     /// zones, so both were made up.
     pub has_assumed_holders: bool,
+    /// The ages that were made up for leases without a start.
+    #[doc(hidden)]
+    pub assumed_starts: Option<AssumedAges>,
     /// The number of replicas of each partition. `None` if it is not the same for all tables and
     /// zones.
     pub replicas: Option<u32>,

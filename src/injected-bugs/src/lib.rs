@@ -102,6 +102,8 @@ bugs! {
     SizeRecordNotCompared "a batch is stored although another one has got the revision of its predecessor",
     OnlyLastChangesSent "a node that has skipped batches gets only the changes of the last one",
     NaiveSizeKeepsCandidate "the naive size still counts the candidate of a replaced lease",
+    OldTablesCalledNew "a size record says that tables were created, although they only lack their leases",
+    DownCalledRestarted "a size record says that a node has restarted, although it is still down",
     MergeOverwritesBucket "merged size records replace their bucket instead of being added to it",
     SnapshotKeepsChanges "a snapshot does not reset the count of changes, so that all later batches are snapshots",
     HistoryNotCompacted "expired history is never compacted",

@@ -388,6 +388,8 @@ fn a_bug_in_each_stored_or_reported_number_is_found_by_its_rule() {
     let swarm = parse(DEFAULT_SWARM);
     for (bug, invariant) in [
         (Bug::NaiveSizeKeepsCandidate, Invariant::ExactSizes),
+        (Bug::OldTablesCalledNew, Invariant::TrueCauses),
+        (Bug::DownCalledRestarted, Invariant::TrueCauses),
         (Bug::MergeOverwritesBucket, Invariant::ExactSizes),
         (Bug::SnapshotKeepsChanges, Invariant::SnapshotsWhenDue),
         (Bug::HistoryNotCompacted, Invariant::HistoryRetained),

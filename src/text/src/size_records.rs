@@ -22,10 +22,14 @@ use crate::time::rfc3339;
 const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,columnar_is_estimate,\
     naive_encode_us,naive_decode_us,compact_encode_us,compact_decode_us,columnar_encode_us,columnar_decode_us";
 
+/// The last columns of both kinds of CSV.
+const DELTA_COLUMNS: &str =
+    "naive_bytes_with_deltas,compact_bytes_with_deltas,columnar_bytes_with_deltas";
+
 /// The line that names the columns of [`write_csv`].
 pub fn csv_header() -> String {
     format!(
-        "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes,record_bytes,{FORMAT_COLUMNS}\n"
+        "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes,record_bytes,{FORMAT_COLUMNS},{DELTA_COLUMNS}\n"
     )
 }
 
@@ -47,7 +51,7 @@ pub fn write_csv(out: &mut dyn Write, size_records: &[SizeRecord]) -> io::Result
             size_record.record_bytes
         )?;
         write_format_columns(&mut text, size_record.formats)?;
-        writeln!(text)?;
+        writeln!(text, ",{}", delta_cells(size_record.formats))?;
     }
     out.write_all(&text)
 }
@@ -58,7 +62,7 @@ pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Resu
     writeln!(
         text,
         "from,to,batches,leases,stored_bytes,naive_bytes,largest_bytes,bookkeeping_bytes,{FORMAT_COLUMNS},\
-         largest_time,largest_revision,median_commit_us,median_commit_is_estimate,slowest_commit_us,slowest_commit_is_lower_bound"
+         largest_time,largest_revision,median_commit_us,median_commit_is_estimate,slowest_commit_us,slowest_commit_is_lower_bound,{DELTA_COLUMNS}"
     )?;
     for bucket in buckets {
         write!(
@@ -84,6 +88,7 @@ pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Resu
             cell(median.map(|commits| commits.median_is_estimate)),
             cell(slowest.and_then(|commits| commits.slowest_us)),
             cell(slowest.map(|commits| commits.slowest_is_lower_bound)),
+            delta_cells(bucket.formats),
         ];
         writeln!(text, ",{}", cells.join(","))?;
     }
@@ -119,6 +124,12 @@ pub fn write_largest_csv(out: &mut dyn Write, batches: &[ExplainedBatch]) -> io:
 /// A cell of CSV, which is empty if the value is unknown.
 fn cell(value: Option<impl ToString>) -> String {
     value.map_or(String::new(), |value| value.to_string())
+}
+
+/// The cells of the [`DELTA_COLUMNS`].
+fn delta_cells(formats: ComparedFormats) -> String {
+    let cells = Format::COMPARED.map(|format| cell(formats[format].bytes_with_deltas));
+    cells.join(",")
 }
 
 /// Writes the [`FORMAT_COLUMNS`]. Unknown values are empty.

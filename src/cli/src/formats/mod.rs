@@ -18,7 +18,7 @@ use leasehold_text::json_lines;
 use crate::args::files::NamedFiles;
 use crate::args::{name_parser, parse_revision};
 use crate::input::{Input, Payload, refuse_directory};
-use crate::lease_input::{ColumnArgs, batch_of_listing, warn_of_json};
+use crate::lease_input::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::output::{CommandError, Context, print_message, print_with, wrapped_text};
 use crate::output_file;
 use crate::query::records::print_leases;
@@ -88,6 +88,8 @@ pub(crate) struct Encode {
     file: PathBuf,
     #[command(flatten)]
     columns: ColumnArgs,
+    #[command(flatten)]
+    age: AgeArgs,
     /// Format of the new batch. compact is the oldest format of a release of Ignite that can
     /// store the leases
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
@@ -114,7 +116,7 @@ impl Encode {
             output_file::check(&self.output, self.force, &files.except(&["output"]))?;
         }
         let input = Input::new(self.file);
-        let batch = read_leases(&input, &self.columns)?;
+        let batch = read_leases(&input, &self.columns, &self.age)?;
         let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
         if self.record {
             let format = self.format.variant_for(&batch);
@@ -128,9 +130,18 @@ impl Encode {
     }
 }
 
-fn read_leases(input: &Input, columns: &ColumnArgs) -> Result<LeaseBatch, CommandError> {
+fn read_leases(
+    input: &Input,
+    columns: &ColumnArgs,
+    age: &AgeArgs,
+) -> Result<LeaseBatch, CommandError> {
     let name = input.name();
-    match columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)? {
+    let file = columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)?;
+    age.warn_if_unused(match &file {
+        LeaseFile::Listing(listing) => listing.assumed_ages(age.max_age()),
+        _ => None,
+    });
+    match file {
         LeaseFile::Binary(bytes) => {
             let decoded = Payload::new(name.clone(), bytes, None)?.decode_lenient();
             let decoded = decoded.map_err(|error| {
@@ -150,7 +161,7 @@ fn read_leases(input: &Input, columns: &ColumnArgs) -> Result<LeaseBatch, Comman
             Ok(batch)
         }
         LeaseFile::Listing(listing) => {
-            let (batch, notes) = batch_of_listing(&name, &listing)?;
+            let (batch, notes) = batch_of_listing(&name, &listing, age.max_age())?;
             for note in notes {
                 print_message(&wrapped_text(&note));
             }

@@ -116,8 +116,8 @@ pub(crate) struct Plan {
     #[arg(long)]
     json: bool,
 
-    /// Maximum age of the tables. By default the cluster is new, as in `run`. Leases of different
-    /// ages take more bytes
+    /// Give each lease a random age of up to this time. By default the cluster is new, as in
+    /// `run`. Leases of different ages take more bytes
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = duration::parse,
           default_value = "0s", conflicts_with_all = ["data", "url"])]
     age: Duration,

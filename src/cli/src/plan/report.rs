@@ -400,14 +400,20 @@ impl Report<'_> {
             .only_if(rules.sends_previous_batch)
             .text();
         let contents = if ForecastRules::of(self.trial.scenario.model).stores_size_records {
-            "The totals include keys, size records and heartbeats, as in `leasehold sizes`."
+            let bookkeeping = storage.chosen().or(storage.formats.first());
+            format!(
+                "The totals include about {} a day for keys, size records and heartbeats, as in \
+                 `leasehold sizes`. The batch is the mean of the next day.",
+                size(bookkeeping.map_or(0, |cost| cost.bookkeeping_bytes_per_day))
+            )
         } else {
-            "Only the batches are counted, without keys or other data in the store."
+            "Only the batches are counted, without keys or other data in the store.".to_owned()
         };
-        let _ = writeln!(
+        let _ = write!(
             text,
-            "\nThere are {} batches a day. The store deletes all but the history.\n{contents}",
-            decimal(storage.batches_per_day, 0)
+            "\nThere are {} batches a day. The store deletes all but the history.\n{}",
+            decimal(storage.batches_per_day, 0),
+            paragraph(&contents)
         );
         if rules.sends_previous_batch {
             text.push_str(&paragraph(&format!(

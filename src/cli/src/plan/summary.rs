@@ -42,7 +42,8 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     let has_assumptions = reports
         .iter()
         .any(|report| report.basis.assumes_any(SIMULATED));
-    text + &sources + last_line(has_assumptions)
+    let ages = reports.first().and_then(|report| report.basis.ages_note());
+    text + &sources + &last_lines(ages, has_assumptions)
 }
 
 /// Completes `answer` with the paragraph `sources`, which says where its figures come from. The
@@ -55,7 +56,7 @@ pub(crate) fn of_answer(
     cluster: &str,
     names: &[&str],
 ) -> String {
-    let last_line = last_line(basis.assumes_any(names));
+    let last_lines = last_lines(basis.ages_note(), basis.assumes_any(names));
     let mut main_names = names.to_vec();
     main_names.retain(|name| MAIN_SETTINGS.contains(name));
     let settings = basis
@@ -63,18 +64,19 @@ pub(crate) fn of_answer(
         .map(|(name, value)| format!("{name} {value}"));
     let title = "Settings (* means assumed):".to_owned();
     let settings = wrapped_list([title].into_iter().chain(settings));
-    let text = format!("{answer}\n{sources}\n{cluster}{settings}\n{last_line}");
+    let text = format!("{answer}\n{sources}\n{cluster}{settings}\n{last_lines}");
     if text.lines().count() <= MAX_LINES {
         text
     } else {
-        format!("{answer}\n{sources}{last_line}")
+        format!("{answer}\n{sources}{last_lines}")
     }
 }
 
-fn last_line(has_assumptions: bool) -> &'static str {
-    if has_assumptions {
+fn last_lines(ages_note: Option<String>, has_assumptions: bool) -> String {
+    let last = if has_assumptions {
         "This forecast rests on assumed settings. Use --all to see them and the details.\n"
     } else {
         "Use --all to see the details.\n"
-    }
+    };
+    ages_note.map_or(last.to_owned(), |note| format!("{note}\n{last}"))
 }

@@ -26,6 +26,7 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, shorten};
 use leasehold_format::model::lease::LeaseRef;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::catalog::timings::Timings;
 
 use crate::listing::columns::Column;
@@ -39,10 +40,6 @@ pub use crate::listing::summary::{LeftOut, ListingSummary};
 /// The latest start in a listing without any time. It is fixed, so that the sizes are the same on
 /// each day.
 const ASSUMED_NOW: ClusterTime = ClusterTime::from_millis(1_774_000_000_000);
-
-/// The age of the oldest leases for which a listing gives no start, unless the user chooses one.
-/// The workload `reference` has the same age.
-pub const DEFAULT_AGE: Duration = Duration::from_secs(5);
 
 /// The leases of a listing. All of them are accepted and prolongable.
 #[derive(Clone, Debug)]
@@ -130,9 +127,10 @@ impl Listing {
         &self.warnings
     }
 
-    /// The number of leases for which the listing gives no start.
-    pub fn count_without_start(&self) -> usize {
-        self.entries.iter().filter(|entry| !entry.has_start).count()
+    /// What [`to_batch`](Self::to_batch) assumes. `None` if each lease has a start.
+    pub fn assumed_ages(&self, max_age: Duration) -> Option<AssumedAges> {
+        let leases = self.entries.iter().filter(|entry| !entry.has_start).count() as u64;
+        (leases > 0).then_some(AssumedAges { leases, max_age })
     }
 
     /// The batch in which each lease without a start has a random age of up to `max_age`. These

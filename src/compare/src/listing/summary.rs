@@ -30,7 +30,7 @@ pub struct ListingSummary {
     pub columns: BTreeMap<&'static str, String>,
     /// The lines that are no leases.
     pub left_out: LeftOut,
-    /// The unit to which the starts were cut, if that is a minute or more. Each start is then
+    /// The unit to which the starts were cut, if that is a second or more. Each start is then
     /// moved to a random time within its unit.
     #[serde(rename = "start_unit_ms", with = "as_millis")]
     pub start_unit: Option<Duration>,
@@ -82,6 +82,7 @@ impl ListingSummary {
         }
         if let Some(unit) = self.start_unit {
             let unit = match unit.as_secs() {
+                1 => "second",
                 60 => "minute",
                 3_600 => "hour",
                 _ => "day",

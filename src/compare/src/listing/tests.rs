@@ -442,9 +442,23 @@ fn lost_part_of_a_start_is_random() {
             120_000,
             60_000,
         ),
+        (
+            times(20, |n| format!("2026-03-20 00:00:{n:02}")),
+            1_000,
+            1_000,
+        ),
+        (
+            times(20, |n| (MIDNIGHT / 1_000 + n).to_string()),
+            1_000,
+            1_000,
+        ),
         // These are exact, or may be.
         (times(19, |n| format!("2026-03-20 00:{n:02}:00")), 60_000, 1),
-        (times(20, |n| format!("2026-03-20 00:00:{n:02}")), 1_000, 1),
+        (
+            times(20, |n| format!("2026-03-20 00:00:{n:02}.001")),
+            1_000,
+            2,
+        ),
         (times(20, |_| "2026-03-20 00:00:00".to_owned()), 0, 1),
     ] {
         let starts = starts(&texts.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();

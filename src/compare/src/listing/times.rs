@@ -17,10 +17,11 @@ use crate::listing::error::ListingError;
 use crate::listing::row::{Row, is_null};
 
 /// The units to which a program may have cut the starts, largest first.
-const UNITS: [Duration; 3] = [
+const UNITS: [Duration; 4] = [
     Duration::from_secs(86_400),
     Duration::from_secs(3_600),
     Duration::from_secs(60),
+    Duration::from_secs(1),
 ];
 
 /// With fewer starts, a round time can have been typed by hand.
@@ -190,7 +191,7 @@ impl TimeReader {
         }
     }
 
-    /// The unit to which the starts were cut, if that is a minute or more. Either they are written
+    /// The unit to which the starts were cut, if that is a second or more. Either they are written
     /// without seconds, or too many of them are round for that to be chance.
     pub(super) fn unit_of_starts(&self, rows: &[Row]) -> Option<Duration> {
         let starts = || rows.iter().filter_map(|row| Some(row.start?.physical()));

@@ -128,6 +128,7 @@ pub struct WorkloadConfig {
     /// Age of the oldest leases, milliseconds.
     pub age: u64,
     /// The leases of a table start within this time, milliseconds. With 1 they start together.
+    /// If it is not less than `age`, each lease has a random age of its own.
     pub start_spread: u64,
     /// How many leases in a thousand are irregular: new, not accepted, denied, with an own
     /// expiration, or with a logical part in their start.
@@ -170,7 +171,13 @@ impl WorkloadConfig {
         let mut dictionary = DictionaryBuilder::default();
         let mut rows = Vec::new();
         for table in 1..=self.tables {
-            let created = (!self.is_like_reference).then(|| now - min_age - random.below(self.age));
+            let created = (!self.is_like_reference).then(|| {
+                if self.start_spread < self.age {
+                    now - min_age - random.below(self.age)
+                } else {
+                    now - self.age
+                }
+            });
             for partition in 0..self.partitions {
                 let Grant {
                     mut holder,
@@ -184,6 +191,7 @@ impl WorkloadConfig {
                     },
                     None => self.reference_grant(&mut random),
                 };
+                let is_before_failure = created.is_some() && start < now - HOUR;
                 let mut start_logical = 0;
                 let mut expiration = common;
                 let mut accepted = true;
@@ -204,7 +212,6 @@ impl WorkloadConfig {
                         start_logical = 1 + random.below(16) as u16;
                     }
                 }
-                let is_before_failure = created.is_some_and(|created| created < now - HOUR);
                 if self.failover && node_count > 1 && holder == 0 && is_before_failure {
                     holder = 1 + random.below(node_count - 1);
                     start = now - HOUR + random.below(500);

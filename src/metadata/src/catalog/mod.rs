@@ -6,6 +6,7 @@
 //! drivers store such a version, by compare-and-set (`record_sync.rs` of the driver), in the
 //! simulator as in a real process.
 
+pub mod assumed_ages;
 pub mod change;
 pub mod command;
 pub mod duration;

@@ -20,6 +20,7 @@ use semver::Version;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use crate::catalog::assumed_ages::AssumedAges;
 use crate::catalog::command::CommandId;
 use crate::catalog::error::InvalidRecord;
 use crate::catalog::ignite::IgniteCluster;
@@ -45,6 +46,9 @@ pub struct ClusterRecord {
     pub replicas: u32,
     /// Whether the replicas are a guess, because a dump has none.
     pub has_assumed_replicas: bool,
+    /// For a cluster that was imported without the starts of its leases: the ages that they got.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assumed_ages: Option<AssumedAges>,
     /// For a cluster that was imported from Ignite: its zone names, voters and timers.
     #[serde(default, skip_serializing_if = "IgniteCluster::is_unknown")]
     pub ignite: IgniteCluster,

@@ -174,7 +174,7 @@ settings! {
         /// With full, each batch is stored whole. With delta, most are stored as their changes.
         layout: Layout = Layout::Full => key("layout", Name, Cluster);
         /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals
-        /// that change nothing else count as one delta.
+        /// that change nothing else count as one delta. With full, the sizes with deltas assume it.
         snapshot_every: u32 = StorageFormat::default().snapshot_every
             => key("snapshot-every", Number, Cluster);
         /// How long old batches are kept, in cluster time.

@@ -38,6 +38,16 @@ impl StorageFormat {
     }
 }
 
+/// Whether a batch with this number of `leases` is stored as a snapshot in the layout `delta`. As a
+/// delta it would get the number `index`, and the deltas would then have `changed` leases in all.
+///
+/// A reader must apply all deltas since the last snapshot. So a new snapshot is due when there are
+/// `snapshot_every` of them, or when they have changed more leases than the batch has. A delta that
+/// only renews takes the place of the previous such delta, so renewals don't add up.
+pub fn is_snapshot_due(snapshot_every: u32, index: u64, changed: usize, leases: usize) -> bool {
+    index >= snapshot_every.into() || changed > leases
+}
+
 /// How long history is kept, in cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetentionConfig {

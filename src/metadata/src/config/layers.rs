@@ -107,10 +107,6 @@ impl Settings {
                     "zones",
                     "is for tables, but only distribution zones have leases: use --zone-partitions",
                 ),
-                "snapshot-every" if config.store.layout == Layout::Full => (
-                    "layout",
-                    "requires --layout delta: with full, each batch is a snapshot",
-                ),
                 _ => continue,
             };
             let is_default = key.value(config) == key.value(&ClusterConfig::default());

@@ -18,8 +18,8 @@ pub use crate::records::keys::COPY_KEY;
 use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, SIZE_PACK_PREFIX, WAITS_KEY, decode_time};
 use crate::records::read::{ReadError, read};
 use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
-use crate::records::sizes::merge_transaction;
-use crate::records::write::execute_request;
+use crate::records::sizes::{SizeEstimator, UnstoredLog, merge_transaction};
+use crate::records::write::{encode, execute_request};
 
 /// Maximum number of keys that one transaction copies or deletes. etcd allows 128 operations.
 const MAX_KEYS: usize = 100;
@@ -172,7 +172,13 @@ pub fn copy_cluster(
             catalog.settings().store.storage_format(),
             time.tick(),
         );
-        match execute_request(target, StoreRequest::Write(Box::new(batch)), None) {
+        let encoded = encode(&batch).ok().map(|mut encoded| {
+            let size_record = &mut encoded.size_record;
+            size_record.set_formats(SizeEstimator::default().estimate(&batch.batch, 0));
+            size_record.set_delta_position(UnstoredLog::new(&batch.batch, 0).position());
+            encoded
+        });
+        match execute_request(target, StoreRequest::Write(Box::new(batch)), encoded) {
             StoreReply::Written { .. } => {}
             StoreReply::Unencodable(reason)
             | StoreReply::Unavailable(reason)

@@ -1,15 +1,15 @@
 //! [`BatchFacts`]: what is unusual about a batch, and so can make it larger than its neighbours.
 //!
 //! The facts are stored in the size record of the batch, because they must outlive the batch.
-//! `sizes/explanation.rs` turns them into sentences.
+//! `sizes/events.rs` turns them into sentences.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::ids::{GroupKind, ObjectId};
 use leasehold_format::model::row::Row;
 
 /// What is unusual about a batch. A batch that only renews all leases has the default value.
@@ -23,10 +23,9 @@ pub struct BatchFacts {
     pub newly_not_renewed: u64,
     /// How many of the leases that were not renewed name a successor.
     pub with_successor: u64,
-    /// Number of new tables whose first leases are being granted. If that takes several batches,
-    /// it includes the tables of the earlier ones.
+    /// Number of new tables whose first leases this batch grants or publishes.
     pub created_tables: u64,
-    /// Number of tables whose last leases this batch removes.
+    /// Number of dropped tables whose leases this batch removes.
     pub dropped_tables: u64,
     /// Whether the created or dropped tables are distribution zones.
     pub are_zones: bool,
@@ -38,6 +37,15 @@ pub struct BatchFacts {
     /// The operations of a simulation that were going on or had just ended, such as
     /// `rolling-restart`.
     pub operations: Vec<String>,
+}
+
+/// The new and the dropped tables whose leases a batch changes.
+#[derive(Clone, Debug, Default)]
+pub struct TableChanges {
+    /// The tables whose first leases the batch grants or publishes.
+    pub created: BTreeSet<ObjectId>,
+    /// The dropped tables whose leases the batch removes.
+    pub dropped: BTreeSet<ObjectId>,
 }
 
 /// The most frequent reason for which the leases of a batch are not renewed.
@@ -103,33 +111,28 @@ const ENDING_FLAG: u8 = 4;
 const OTHER_REASONS_FLAG: u8 = 8;
 
 impl BatchFacts {
-    /// Finds the facts of `batch`, which follows `previous`. `self` has the facts of `previous`.
+    /// Finds the facts of `batch`. `self` has the facts of the batch before it.
     ///
-    /// `changes_tables` says whether the batch changes leases of new or dropped tables, and
     /// `reason_of` says why a lease of `batch` was not renewed. The time that this takes depends on
     /// the number of nodes and of unusual leases, and not on the size of the batch.
     pub fn next(
         &self,
-        previous: &LeaseBatch,
         batch: &LeaseBatch,
-        changes_tables: bool,
+        tables: &TableChanges,
         reason_of: impl FnMut(&Row) -> EndReason,
     ) -> Self {
         let accepted: usize = batch.accepted_counts().map(|(_, _, count)| count).sum();
+        let mut changed_tables = tables.created.iter().chain(&tables.dropped);
         let mut facts = Self {
             unaccepted: batch.len().saturating_sub(accepted) as u64,
+            created_tables: tables.created.len() as u64,
+            dropped_tables: tables.dropped.len() as u64,
+            are_zones: changed_tables.any(|table| table.kind == GroupKind::Zone),
             ..Self::default()
         };
         facts.count_not_renewed(batch, reason_of);
         facts.newly_not_renewed = facts.not_renewed.saturating_sub(self.not_renewed);
         facts.explain_replaced(self);
-        if self.created_tables > 0 && (self.unaccepted > 0 || changes_tables) {
-            facts.created_tables = self.created_tables;
-            facts.are_zones = self.are_zones;
-        }
-        if changes_tables {
-            facts.count_tables(previous, batch);
-        }
         facts
     }
 
@@ -177,24 +180,6 @@ impl BatchFacts {
             other_nodes: by_holder.len() as u64 - 1,
             has_other_reasons: by_reason.len() > 1,
         });
-    }
-
-    /// Counts the tables that only one of the two batches has.
-    fn count_tables(&mut self, previous: &LeaseBatch, batch: &LeaseBatch) {
-        let mut last_group: Option<GroupId> = None;
-        for pair in previous.rows().differences(batch.rows(), |_, _| true) {
-            let (group, other, tables) = match pair {
-                (None, Some(new)) => (new.group(), previous, &mut self.created_tables),
-                (Some(old), None) => (old.group(), batch, &mut self.dropped_tables),
-                _ => continue,
-            };
-            let is_same_table = last_group.is_some_and(|last| last.same_object(group));
-            last_group = Some(group);
-            if !is_same_table && !has_table_of(other, group) {
-                *tables += 1;
-                self.are_zones = group.kind() == GroupKind::Zone;
-            }
-        }
     }
 
     /// The stored bytes. A text is a varint for its length, followed by UTF-8.
@@ -279,12 +264,6 @@ impl BatchFacts {
         }
         Ok(facts)
     }
-}
-
-/// Whether a batch has a lease of the table or the distribution zone of `group`.
-fn has_table_of(batch: &LeaseBatch, group: GroupId) -> bool {
-    let first = batch.rows().iter_from_group(group.with_partition(0)).next();
-    first.is_some_and(|row| row.group().same_object(group))
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {

@@ -224,12 +224,53 @@ fn explanation_names_the_event_that_takes_the_most_space() {
             "The format was changed to naive.",
         ),
     ] {
-        let mut size_record = batch(START, kind, cause, 1_000);
+        let mut size_record = batch(START, kind, cause, USUAL_BYTES + 200);
         size_record.set_facts(facts);
-        let store = store_of([size_record]);
-        merge(&store, ClusterTime::MAX);
-        assert_eq!(report(&store, 1).largest[0].explanation, expected);
+        assert_eq!(explain_among_usual(size_record), expected);
     }
+}
+
+const USUAL_BYTES: u64 = 150_000;
+
+/// The explanation of the largest batch, after merging this one with two usual ones.
+fn explain_among_usual(size_record: SizeRecord) -> String {
+    let kind = (RecordKind::Full, Format::CompactV1);
+    let usual = |seconds| {
+        batch(
+            START + seconds * SECOND,
+            kind,
+            WriteCause::default(),
+            USUAL_BYTES,
+        )
+    };
+    let store = store_of([size_record, usual(1), usual(2)]);
+    merge(&store, ClusterTime::MAX);
+    report(&store, 1).largest.remove(0).explanation
+}
+
+#[test]
+fn event_is_named_only_if_it_explains_the_difference_from_the_usual_batch() {
+    let explain = |bytes, unaccepted: u32| {
+        let cause = WriteCause {
+            granted: unaccepted,
+            for_tables: 25,
+            ..WriteCause::default()
+        };
+        let mut size_record = batch(START, (RecordKind::Full, Format::CompactV1), cause, bytes);
+        size_record.set_facts(BatchFacts {
+            unaccepted: unaccepted.into(),
+            created_tables: 1,
+            ..BatchFacts::default()
+        });
+        explain_among_usual(size_record)
+    };
+    assert_eq!(explain(USUAL_BYTES, 25), "It has the usual size.");
+    assert!(explain(USUAL_BYTES + 200, 25).ends_with("after 1 table was created."));
+    assert!(explain(2 * USUAL_BYTES, 25).starts_with("No event explains its size."));
+    assert_eq!(
+        explain(USUAL_BYTES + 5_000, 2_525),
+        "2,500 new leases were not accepted yet."
+    );
 }
 
 /// A size record with both added fields, in which all numbers differ.
@@ -278,8 +319,8 @@ fn added_fields_have_known_bytes() {
         "0500026518a58a017c1801010218c189b2c4d033c189b2c4d033010101010118010101c189b2c4d03365\
          9301a58a01c189b2c4d033659301a58a0101010101010101a58a01010101a58a010101a58a0101010101\
          023e04021802c1a9079301c1a9079301c1a9079301c1a907027c04010065010118a58a0101010102170d\
-         0203040506070308066e6f6465320772657369676e0311f9cc0304d007e803c80000002c010000c8956b\
-         ef",
+         0203040506070308066e6f6465320772657369676e0311f9cc0304d007e803c80000002c01000004227c\
+         017c01010118a58a0118a58a0118010101180118011801010118011801180101bc4d08eb",
         "{advice}"
     );
 }

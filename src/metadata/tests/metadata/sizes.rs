@@ -151,6 +151,7 @@ fn arbitrary_size_records() -> impl Strategy<Value = Vec<SizeRecord>> {
                 is_estimate: true,
                 encode_us: time,
                 decode_us: time,
+                ..FormatFigures::default()
             };
             size_record.set_formats([figures; 3].into());
             size_record.add_bookkeeping(gap % 200);
@@ -268,6 +269,7 @@ fn stored_row_has_known_bytes() {
         is_estimate: true,
         encode_us: Some(1.5),
         decode_us: Some(25.6),
+        ..FormatFigures::default()
     };
     written.set_formats([figures; 3].into());
     written.add_bookkeeping(88);

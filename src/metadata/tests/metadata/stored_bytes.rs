@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::codec::Format;
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_metadata::catalog::Catalog;
@@ -17,7 +18,9 @@ use leasehold_metadata::outages::{
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreRequest, TakeoverId, WriteCause,
 };
-use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, StoredBucket};
+use leasehold_metadata::records::sizes::{
+    FormatFigures, SizeSummary, SizeSums, StoredBucket, UnstoredLog,
+};
 use leasehold_metadata::records::{SizeRecord, execute_request, outages, read, size_key};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Range};
@@ -56,8 +59,14 @@ fn size_record(minutes: u32, kind: RecordKind) -> SizeRecord {
         is_estimate: true,
         encode_us: Some(index as f64 + 0.5),
         decode_us: Some(index as f64 * 10.0),
+        ..FormatFigures::default()
     });
     record.set_formats(figures.into());
+    if kind == RecordKind::Full {
+        let none = LeaseBatch::default();
+        let log = UnstoredLog::new(&none, 300).after(&none, 301, 64);
+        record.set_delta_position(log.position());
+    }
     record.add_bookkeeping(88);
     record.is_startup = minutes == 0;
     record
@@ -205,4 +214,28 @@ fn earlier_buckets_keep_their_figures() {
             assert!(StoredBucket::decode(&value[..length]).is_err(), "{length}");
         }
     }
+}
+
+/// The bucket has a snapshot of 12,000 bytes and nine deltas of 30. It is read without its last
+/// field, as an earlier release would have written it.
+#[test]
+fn sizes_with_deltas_are_derived_from_an_earlier_bucket_with_deltas() {
+    let records: Vec<_> = (0..10)
+        .map(|second| {
+            let (kind, bytes) = match second {
+                0 => (RecordKind::Snapshot, 12_000),
+                _ => (RecordKind::Delta, 30),
+            };
+            let time = HybridTimestamp::from_time(NOW + Duration::from_secs(second));
+            let kind = (kind, Format::Columnar);
+            SizeRecord::new(time, WriteCause::default(), kind, 1_000, bytes, 177_000)
+        })
+        .collect();
+    let value = StoredBucket::from(SizeSums::of(&records)).encode();
+    let mut shorter = (0..value.len()).rev();
+    let earlier = shorter.find_map(|length| StoredBucket::decode(&value[..length]).ok());
+    let formats = SizeSummary::new(&earlier.unwrap().sums, &[]).formats;
+    let with_deltas = Format::COMPARED.map(|format| formats[format].bytes_with_deltas);
+    assert_eq!(with_deltas, [Some(177_014 + 270), None, Some(12_270)]);
+    assert!(!formats[Format::Columnar].is_estimate_with_deltas);
 }

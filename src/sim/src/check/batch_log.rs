@@ -14,7 +14,9 @@ use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, SIZE_PREFIX, SizeRecord, is_batch_key};
+use leasehold_metadata::records::{
+    BATCH_KEY, DELTA_PREFIX, HEARTBEAT_BYTES, SIZE_PREFIX, SizeRecord, is_batch_key,
+};
 use leasehold_metastorage::store::{Bytes, Entry, Metastorage, Range, Revision, WatchEvent};
 
 use crate::check::stored::is_exhaustive;
@@ -39,6 +41,8 @@ pub(crate) struct LoggedBatch {
     pub whole: Option<WholeBatch>,
     pub record_bytes: u64,
     pub stored_bytes: u64,
+    /// The keys and values of the batch itself, of its size record and of its heartbeat.
+    pub own_bytes: u64,
     pub naive_bytes: u64,
     /// The revision at which a fault has deleted or damaged this batch's size record. `None` if
     /// the size record is intact.
@@ -205,29 +209,27 @@ impl BatchLog {
 
     /// Counts the bytes that were stored at a revision. If the revision contains a batch, this also
     /// checks the batch's size record and the choice between snapshot and delta, and adds the batch
-    /// to `batches`.
+    /// to `batches`. Returns the write and the size record of such a batch.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
         event: &WatchEvent,
         counts: &CheckCounts,
-    ) -> CheckResult {
+    ) -> Result<Option<(BatchWrite, SizeRecord)>, CheckFailure> {
         let puts = || {
             event
                 .changes
                 .iter()
                 .filter_map(|change| change.entry.as_ref())
         };
-        let bytes: u64 = puts()
-            .map(|entry| (entry.key.len() + entry.value.len()) as u64)
-            .sum();
+        let bytes: u64 = puts().map(|entry| entry_bytes(entry) as u64).sum();
         self.unrecorded_bytes += bytes;
         let Some(PendingWrite {
             write,
             is_of_driver,
         }) = self.pending.take()
         else {
-            return Ok(());
+            return Ok(None);
         };
         let revision = event.revision;
         let record = puts().find(|entry| is_batch_key(&entry.key));
@@ -241,7 +243,8 @@ impl BatchLog {
                 None,
                 first,
                 "it has no readable size record",
-            );
+            )
+            .map(|()| None);
         };
         counts.count(Invariant::ExactSizes);
         let mut batch = LoggedBatch::new(cluster.now(), record, entry, &size_record)?;
@@ -319,7 +322,7 @@ impl BatchLog {
             }
         }
         self.batches.push(batch);
-        Ok(())
+        Ok(Some((write, size_record)))
     }
 
     /// Forgets the pending write, because the store has refused it.
@@ -549,12 +552,17 @@ impl LoggedBatch {
             }),
             record_bytes: size_record.record_bytes,
             stored_bytes: size_record.stored_bytes,
+            own_bytes: (entry_bytes(record) + entry_bytes(size_entry) + HEARTBEAT_BYTES) as u64,
             naive_bytes: size_record.naive_bytes,
             lost_at: None,
             size_record_key: size_entry.key.clone(),
             edits_since_snapshot: 0,
         })
     }
+}
+
+fn entry_bytes(entry: &Entry) -> usize {
+    entry.key.len() + entry.value.len()
 }
 
 /// The failure to report if an entry that has just been stored can't be decoded.

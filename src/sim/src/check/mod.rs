@@ -28,6 +28,7 @@
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
 //! | `batch_log` | each size record, and the choice between a snapshot and a delta |
+//! | `causes` | the events with which `sizes` explains a batch |
 //! | `write_volume` | writes that change nothing |
 //! | `history` | compaction, the merging of size records, and `verify`; `size_queries` checks the answers of `sizes` |
 //! | `outage_log` | the stored outages |
@@ -37,6 +38,7 @@ mod allowances;
 mod availability;
 mod batch_log;
 mod budgets;
+mod causes;
 mod clients;
 mod clocks;
 mod commands;
@@ -79,6 +81,7 @@ pub use crate::check::availability::PartitionTime;
 pub(crate) use crate::check::availability::{GroupOutage, OutageBudget};
 use crate::check::batch_log::BatchLog;
 pub use crate::check::budgets::Budgets;
+use crate::check::causes::CauseCheck;
 use crate::check::clients::ClientCheck;
 use crate::check::clocks::{ClockCheck, check_physical_time};
 use crate::check::commands::CommandCheck;
@@ -182,6 +185,7 @@ pub struct Checker {
     /// The index of the driver that handles a reply of the store in the current event, if any.
     answered_driver: Option<usize>,
     batch_log: BatchLog,
+    causes: CauseCheck,
     history: HistoryCheck,
     outage_log: OutageLogCheck,
     served_count: ServedCountCheck,
@@ -228,6 +232,7 @@ impl Checker {
                 .unwrap_or_default(),
             clients,
             commands: CommandCheck::new(cluster),
+            causes: CauseCheck::new(cluster),
             fault_model: FaultModel::new(cluster),
             ..Self::default()
         }
@@ -342,6 +347,7 @@ impl Checker {
         self.tracker_log.on_writes_lost(cluster);
         self.commands.on_writes_lost(store)?;
         self.replicas.on_writes_lost();
+        self.causes.on_writes_lost();
         self.outage_log.on_writes_lost();
         Ok(())
     }
@@ -538,7 +544,19 @@ impl Observer for Checker {
             .write_volume
             .on_revision(cluster, event, &self.fault_model);
         self.record(cluster, result);
-        let result = self.batch_log.on_revision(cluster, event, &self.counts);
+        let stored = self.batch_log.on_revision(cluster, event, &self.counts);
+        let result = stored.and_then(|stored| {
+            let Some((write, size_record)) = stored else {
+                return Ok(());
+            };
+            self.causes.on_batch(
+                cluster,
+                &write,
+                &size_record,
+                &self.fault_model,
+                &self.counts,
+            )
+        });
         self.record(cluster, result);
         let result = self
             .outage_log
@@ -652,6 +670,7 @@ impl Observer for Checker {
         self.outage_log
             .on_cluster_event(cluster, event, &self.fault_model);
         self.served_count.on_cluster_event(cluster.now(), event);
+        self.causes.on_cluster_event(event);
         if let ClusterEvent::Driver(_, event) = event {
             self.batch_log.on_driver_event(event);
         }

@@ -6,9 +6,11 @@
 //! only their sums. `sizes` has to add up all three forms. This module computes the same figures in
 //! the simplest way, directly from the list of batches.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_format::codec::Format;
+use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport, SizeRequest};
@@ -211,12 +213,15 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
         .map(Duration::millis);
     let per_day =
         |field| ratio(sum(&batches[1..], field), period_ms?).map(|per_ms| per_ms * 86_400_000.0);
-    let end = |batch: &LoggedBatch, whole: Option<&&LoggedBatch>| {
-        json!({
+    let end = |batch: &LoggedBatch| {
+        let mut end = json!({
             "leases": batch.leases,
-            "bytes_per_lease": whole.and_then(|whole| ratio(whole.record_bytes, whole.leases)),
             "naive_bytes_per_lease": ratio(batch.naive_bytes, batch.leases),
-        })
+        });
+        if deltas.is_empty() {
+            end["bytes_per_lease"] = json!(ratio(batch.record_bytes, batch.leases));
+        }
+        end
     };
     let forms = ["naive", "compact", "columnar", "delta"].into_iter();
     let stored_as: Vec<_> = forms
@@ -238,7 +243,12 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
         "bookkeeping_bytes": stored_bytes - record_bytes(batches),
         "naive_bytes": naive_bytes,
         "formats": {
-            "naive": { "bytes": naive_bytes, "is_estimate": false },
+            "naive": {
+                "bytes": naive_bytes,
+                "is_estimate": false,
+                "bytes_with_deltas": naive_with_deltas(batches),
+                "bytes_per_day": per_day(|batch| batch.naive_bytes),
+            },
             "compact": size_in_form(batches, "compact"),
             "columnar": size_in_form(batches, "columnar"),
         },
@@ -250,10 +260,11 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
         "rate_period_ms": period_ms,
         "batches_per_day": per_day(|_| 1),
         "stored_bytes_per_day": per_day(|batch| batch.stored_bytes),
+        "bookkeeping_bytes_per_day": per_day(|batch| batch.stored_bytes - batch.record_bytes),
         "naive_bytes_per_day": per_day(|batch| batch.naive_bytes),
         "bytes_by_purpose": bytes_by_purpose(batches),
-        "first": end(first, whole.first()),
-        "last": end(last, whole.last()),
+        "first": end(first),
+        "last": end(last),
     })
 }
 
@@ -268,12 +279,24 @@ fn largest(batches: &[&LoggedBatch]) -> Value {
     })))
 }
 
+/// What was written between two batches counts for the later one, unless they are more than 5 s
+/// apart.
 fn busiest_second(batches: &[&LoggedBatch]) -> Value {
-    let second = |batch: &LoggedBatch| batch.time.millis() / 1_000 * 1_000;
-    let seconds = batches.chunk_by(|a, b| second(a) == second(b));
-    let seconds =
-        seconds.map(|batches| (second(batches[0]), sum(batches, |batch| batch.stored_bytes)));
-    let busiest = seconds.rev().max_by_key(|(_, bytes)| *bytes);
+    let mut seconds = BTreeMap::<u64, u64>::new();
+    let mut previous: Option<ClusterTime> = None;
+    for batch in batches {
+        let is_soon = previous.is_some_and(|time| batch.time - time <= Duration::from_secs(5));
+        let bytes = if is_soon {
+            batch.stored_bytes
+        } else {
+            batch.own_bytes
+        };
+        *seconds
+            .entry(batch.time.millis() / 1_000 * 1_000)
+            .or_default() += bytes;
+        previous = Some(batch.time);
+    }
+    let busiest = seconds.into_iter().rev().max_by_key(|(_, bytes)| *bytes);
     json!(busiest.map(|(time, bytes)| json!({ "time": time, "stored_bytes": bytes })))
 }
 
@@ -286,6 +309,18 @@ fn percentiles(batches: &[&LoggedBatch]) -> Value {
         (0..sizes.len()).find(is_enough).map(|index| sizes[index])
     };
     json!({ "median_bytes": covering(50), "p99_bytes": covering(99).filter(|_| sizes.len() >= 100) })
+}
+
+/// The bytes that these batches would take with snapshots in `naive`. `None` unless all have the
+/// layout `delta`, because only the daemon estimates the deltas of other batches.
+fn naive_with_deltas(batches: &[&LoggedBatch]) -> Option<u64> {
+    let bytes = batches.iter().map(|batch| match batch.whole {
+        None => Some(batch.record_bytes),
+        Some(_) => batch
+            .is_snapshot
+            .then_some(batch.naive_bytes + header_size(Format::Naive) as u64),
+    });
+    bytes.sum()
 }
 
 fn form_of(batch: &LoggedBatch) -> &'static str {

@@ -139,6 +139,9 @@ invariants! {
          reaches more nodes or finds no epoch. In those cases it waits the takeover time first",
     ExactSizes "exact-sizes"
         "each size record, and each sum that `sizes` shows, has the bytes and the changes that were really stored",
+    TrueCauses "true-causes"
+        "each event with which `sizes` would explain a batch has happened in the simulation, to at \
+         least that many leases",
     SnapshotsWhenDue "snapshots-when-due"
         "a batch is stored whole, in the chosen format, if and only if the layout, snapshot-every or the number of changes \
          requires that, or a snapshot was requested",

@@ -75,8 +75,8 @@ pub struct FormatCost {
     pub layout: Layout,
     /// Whether this is the format and layout that the cluster is configured to use.
     pub is_chosen: bool,
-    /// The size of the snapshot or delta that one renewal stores today, without its key and its
-    /// size record.
+    /// The mean size of the whole batch or delta that one renewal stores in the next 24 hours,
+    /// without its key and its size record.
     pub bytes_per_renewal: u64,
     /// The bytes that are written to the store in the next 24 hours.
     pub bytes_per_day: u64,

@@ -73,8 +73,8 @@ impl Trial {
     /// The scenario must be valid.
     ///
     /// `clock_skew` says how far the nodes' clocks are ahead of the drivers' clocks, or is `None`
-    /// for the model's default. If the scenario does not already contain leases for a table, the
-    /// table gets leases that started at a random time, at most `age` ago.
+    /// for the model's default. If the scenario does not already contain a lease for a partition,
+    /// it gets one that started at a random time, at most `age` ago.
     pub fn new(scenario: &Scenario, clock_skew: Option<Duration>, age: Duration) -> Self {
         Self {
             state: Arc::new(steady_state(scenario, age)),
@@ -447,8 +447,8 @@ impl Observer for EndedOutages {
 /// Builds the state in which each partition has an accepted lease, and no handover is in progress.
 ///
 /// If the scenario already contains a lease for a partition, that lease keeps its start time. It
-/// also keeps its holder, if that node has a voting replica. For the other partitions, one random
-/// start time is drawn per table, at most `age` ago.
+/// also keeps its holder, if that node has a voting replica. Each other partition gets a random
+/// start time, at most `age` ago.
 fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     let names = scenario.process_names().nodes().to_vec();
     let mut random = SplitMix64::new(scenario.seed);
@@ -470,17 +470,6 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
 
     let now = state.time.time();
     let max_age = age.min(now - ClusterTime::ZERO);
-    let starts: BTreeMap<_, _> = state
-        .catalog
-        .tables()
-        .iter()
-        .map(|(object, _)| {
-            (
-                object,
-                now - Duration::from_millis(random.below(max_age.millis() + 1)),
-            )
-        })
-        .collect();
     let expiration = state.time.plus(scenario.timings.lease_interval);
     let holders = choose_holders(scenario, &assignments, &state.leases);
     let leases = holders.iter().filter_map(|(group, name)| {
@@ -489,7 +478,8 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
             name: NodeName::clone(name),
             id: *ids.get(*name)?,
         };
-        let created = HybridTimestamp::from_time(*starts.get(&(group.kind(), group.object()))?);
+        let age = Duration::from_millis(random.below(max_age.millis() + 1));
+        let created = HybridTimestamp::from_time(now - age);
         Some(Lease::new(
             *group,
             &holder,

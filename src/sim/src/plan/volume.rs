@@ -18,7 +18,7 @@ use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::{ComparedFormats, MERGED_BUCKET};
+use leasehold_metadata::records::sizes::{ComparedFormats, MERGED_BUCKET, UnstoredLog};
 use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRecord};
 use leasehold_scenario::Scenario;
 
@@ -50,7 +50,7 @@ const PACK_BYTES: f64 = 110.0 + COMMIT_TIMES_BYTES;
 
 /// The typical bytes of a *bucket* with its key. A bucket is the stored value that keeps only the
 /// sums and peaks of the size records of 10 minutes, and the times of their commits.
-const BUCKET_BYTES: f64 = 210.0 + COMMIT_TIMES_BYTES;
+const BUCKET_BYTES: f64 = 270.0 + COMMIT_TIMES_BYTES;
 
 /// The bytes that a cluster writes to its store during a period, split into the leases and
 /// everything else.
@@ -219,13 +219,14 @@ impl<'a> Volume<'a> {
         ForecastRules::of(self.scenario.model).stores_size_records
     }
 
-    /// The size of the delta or snapshot that a renewal stores today.
+    /// The mean size of the delta or whole batch that a renewal stores in the next 24 hours. In
+    /// `compact`, new leases take fewer bytes for only a few seconds.
     pub(super) fn renewal_bytes(&self) -> f64 {
         if self.has_deltas() {
-            self.delta_bytes
-        } else {
-            self.snapshot_bytes(0.0)
+            return self.delta_bytes;
         }
+        let times = (0..STEPS).map(|step| (f64::from(step) + 0.5) / f64::from(STEPS) * DAY_SECONDS);
+        times.map(|time| self.snapshot_bytes(time)).sum::<f64>() / f64::from(STEPS)
     }
 
     /// How many tables the cluster has `time` seconds from now, in addition to its present ones.
@@ -361,5 +362,12 @@ fn typical_size_record(
     formats[Format::Compact].bytes = Some(naive_bytes / 25);
     formats[Format::Columnar].bytes = Some(naive_bytes / 500);
     size_record.set_formats(formats);
+    if kind == RecordKind::Full {
+        // The size record of a whole batch also says what its delta would take. Any renewal will
+        // do for that.
+        let none = LeaseBatch::default();
+        let log = UnstoredLog::new(&none, 1).after(&none, 2, u32::MAX);
+        size_record.set_delta_position(log.position());
+    }
     size_record
 }

@@ -82,7 +82,7 @@ impl Variation<'_> {
             varied.nodes = cluster.nodes;
         }
         varied.churn = self.churn.unwrap_or(original.churn);
-        varied.age = self.age.unwrap_or(original.age);
+        varied.age = self.age.or(original.age);
         Ok(varied)
     }
 
@@ -164,7 +164,9 @@ fn flags(generator: &Generator) -> [String; 7] {
         format!("--zones {}", generator.zones.count()),
         format!("--zone-partitions {}", generator.zones.partitions()),
         format!("--nodes {}", generator.nodes),
-        format!("--age {}", short_duration(generator.age)),
+        generator.age.map_or(String::new(), |age| {
+            format!("--age {}", short_duration(age))
+        }),
         format!("--churn {}", generator.churn),
     ]
 }

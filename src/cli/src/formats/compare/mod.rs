@@ -43,7 +43,7 @@ use crate::basis::Basis;
 use crate::formats::compare::baseline::Baseline;
 use crate::formats::compare::differences::Differences;
 use crate::formats::compare::formats::Comparison;
-use crate::formats::compare::renewals::RenewalComparison;
+use crate::formats::compare::renewals::{RenewalComparison, plain_renewal};
 use crate::formats::compare::results::Results;
 use crate::formats::compare::steps::StepSizes;
 use crate::formats::compare::subject::{SHAPE_SETTINGS, SubjectArgs};
@@ -462,7 +462,9 @@ impl Compare {
             }
             self.print_all(subject, &times, &renewals, differences.as_ref())
         } else {
-            let overview = overview_text(subject, &times);
+            let (delta, delta_rounds) = plain_renewal(subject.batch(), self.rounds);
+            rounds.extend(delta_rounds);
+            let overview = overview_text(subject, &times, &delta);
             let percentiles =
                 percentiles_text(self.rounds, "format", &measurements(&main_formats(&times)));
             print(&format!(
@@ -490,7 +492,7 @@ impl Compare {
             let mut json = sizes.json();
             json["batch"] = json!(subject.name());
             json["gaps"] = json!(subject.gaps());
-            json["assumed_starts"] = json!(subject.assumed_starts());
+            json["assumed_starts"] = json!(subject.assumed_ages());
             json["listing"] = json!(subject.listing());
             return print_json(&json);
         }
@@ -513,7 +515,7 @@ impl Compare {
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
-            json["assumed_starts"] = json!(subject.assumed_starts());
+            json["assumed_starts"] = json!(subject.assumed_ages());
             json["listing"] = json!(subject.listing());
             json["after_a_month"] = json!(subject.aged());
             json["is_fitted_to_ticket"] = json!(subject.is_reference());
@@ -525,7 +527,7 @@ impl Compare {
         }
         print(&format!(
             "{}\n{}\n{}{}",
-            overview_text(subject, times),
+            overview_text(subject, times, ""),
             comparison.text(),
             renewals.text(),
             subject.gaps_text()
@@ -584,14 +586,14 @@ fn main_formats(times: &CodecTimes) -> CodecTimes {
     times
 }
 
-/// The default report. For the workload `reference`, it also quotes the times from Ignite's ticket
-/// IGNITE-23496.
-fn overview_text(subject: &Subject, times: &CodecTimes) -> String {
+/// The default report, with the line `delta` below its table. For the workload `reference`, it also
+/// quotes the times from Ignite's ticket IGNITE-23496.
+fn overview_text(subject: &Subject, times: &CodecTimes, delta: &str) -> String {
     let overview = Overview::new(subject, main_formats(times));
     if subject.is_reference() {
-        overview.text_with(&ticket::text(times))
+        overview.text_with(&format!("{delta}\n{}", ticket::text(times)))
     } else {
-        overview.text()
+        overview.text_with(&format!("{delta}\n{}", overview.method()))
     }
 }
 

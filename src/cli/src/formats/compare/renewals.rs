@@ -1,6 +1,7 @@
 //! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
 //!
-//! `compare --all` prints these figures after those of whole batches.
+//! `compare --all` prints these figures after those of whole batches, and the default report has
+//! one line of them.
 
 use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::rounds::Rounds;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use crate::formats::compare::times::{
     describe_rounds, micros_json, p99_text, with_progress, with_rounds,
 };
-use crate::output::{Table, count, decimal, rounded_time, wrapped_text};
+use crate::output::{Table, count, decimal, paragraph, rounded_time, wrapped_text};
 
 /// Sizes and times of the renewals between two snapshots.
 struct RenewalSeries {
@@ -173,6 +174,24 @@ impl RenewalComparison {
             times.text(),
             describe_rounds(&self.rounds()),
         )
+    }
+}
+
+/// Measures a renewal that changes no lease. Returns the line for it in the default report, and the
+/// rounds of its times.
+pub(super) fn plain_renewal(batch: &LeaseBatch, rounds: Option<u32>) -> (String, Option<Rounds>) {
+    // All such deltas are alike, so one after the snapshot is enough.
+    match RenewalSeries::measure(batch, 0, 2, rounds) {
+        Ok(series) => {
+            let line = format!(
+                "As a delta, a renewal takes {} bytes, {} to encode and {} to decode.\n",
+                series.mean_delta_bytes,
+                rounded_time(series.make.median),
+                rounded_time(series.apply.median)
+            );
+            (line, Some(series.rounds))
+        }
+        Err(error) => (paragraph(&format!("layout delta: {error}")), None),
     }
 }
 

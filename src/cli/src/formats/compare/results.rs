@@ -5,7 +5,8 @@ use leasehold_compare::codec::{CodecResult, CodecTimes};
 use leasehold_compare::listing::ListingSummary;
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
-use leasehold_compare::subject::{AssumedStarts, Subject};
+use leasehold_compare::subject::Subject;
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use serde_json::{Value, json};
 
 use crate::formats::compare::best::describe_best;
@@ -39,7 +40,7 @@ pub(super) struct MeasuredBatch {
     /// number of leases.
     pub point: Point,
     pub overview: Overview,
-    assumed_starts: Option<AssumedStarts>,
+    assumed_starts: Option<AssumedAges>,
 }
 
 impl MeasuredBatch {
@@ -80,12 +81,11 @@ impl Results {
             .listing()
             .map(ListingSummary::notes)
             .unwrap_or_default();
-        self.listing_notes
-            .extend(subject.assumed_starts().map(AssumedStarts::note));
+        self.listing_notes.extend(subject.ages_note());
         self.batches.push(MeasuredBatch {
             point: point.unwrap_or(Point::Leases(subject.batch().len() as u32)),
             overview: Overview::new(subject, times),
-            assumed_starts: subject.assumed_starts().cloned(),
+            assumed_starts: subject.assumed_ages(),
         });
     }
 

@@ -13,7 +13,6 @@ use leasehold_compare::subject::{REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
@@ -22,24 +21,19 @@ use serde_json::Value;
 
 use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
-use crate::args::usage::describe_source;
 use crate::args::user_settings::UserSettings;
 use crate::basis::Basis;
 use crate::formats::compare::generator::Variation;
 use crate::formats::compare::sweep::{self, Point};
 use crate::formats::compare::unused::Unused;
 use crate::input::Input;
-use crate::lease_input::ColumnArgs;
+use crate::lease_input::{ColumnArgs, parse_age};
 use crate::output::{CommandError, Context, warn};
 use crate::query::{Client, Source, open_data};
 
 /// The settings that vary a generated batch.
 pub(super) const SHAPE_SETTINGS: [&str; 5] =
     ["tables", "partitions", "zones", "zone-partitions", "nodes"];
-
-/// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
-/// much older.
-const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
 /// Selects a batch.
 #[derive(Debug, Args)]
@@ -69,8 +63,9 @@ pub(super) struct SubjectArgs {
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
-    /// Age of the oldest generated leases, or of those without a start in a file. A list gives a
-    /// batch for each age [default: 5s]
+    /// Give each generated lease a random age of up to this time. The same holds for the leases
+    /// without a start in a file, where the default is 30d. A list gives a batch for each age
+    /// [default: 5s]
     #[arg(long, hide_short_help = true, value_name = "DURATION,…", value_delimiter = ',',
           value_parser = parse_age)]
     age: Vec<Duration>,
@@ -133,7 +128,7 @@ impl SubjectArgs {
         let file_needs_age = self
             .file_leases
             .as_ref()
-            .is_some_and(|leases| leases.assumed_starts().is_some());
+            .is_some_and(|leases| leases.assumed_ages().is_some());
 
         let mut shape: Vec<_> = SHAPE_SETTINGS
             .into_iter()
@@ -274,6 +269,7 @@ impl SubjectArgs {
         } else {
             return Ok(None);
         };
+        let assumed_ages = source.assumed_ages();
         let (batch, basis) = match source {
             Source::Instance(client) => (fetch_batch(&client)?, fetch_settings(&client)?),
             Source::Store(store) => {
@@ -287,7 +283,8 @@ impl SubjectArgs {
         };
         // Normalize the batch. If it was built from deltas, its dictionary can still list nodes
         // without a lease, which would add to the measured size.
-        Ok(Some((Subject::new(&name, batch.normalized())?, basis)))
+        let subject = Subject::new(&name, batch.normalized())?;
+        Ok(Some((subject.imported_with(assumed_ages), basis)))
     }
 }
 
@@ -295,16 +292,6 @@ fn parse_leases(text: &str) -> Result<u32, String> {
     parse_count(text, MAX_LEASES).ok_or_else(|| {
         format!("expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000")
     })
-}
-
-fn parse_age(text: &str) -> Result<Duration, String> {
-    let age = leasehold_format::duration::parse(text).map_err(|error| describe_source(&error))?;
-    if age > MAX_AGE {
-        return Err("the age must be at most 50 years".to_owned());
-    }
-    // Round down to milliseconds, the resolution of lease times. Otherwise two different ages in a
-    // list could give the same batch.
-    Ok(Duration::from_millis(age.millis()))
 }
 
 fn read_file(input: &Input, columns: &ColumnArgs) -> Result<Subject, CommandError> {

@@ -33,20 +33,12 @@ pub(super) const TICKET: [TicketResult; 2] = [
     },
 ];
 
-const FITTED_NOTE: &str =
-    "The ticket lists no leases, so we chose a shape and a seed that give its sizes.";
-
-/// The end of the note below the table. It continues the line that gives the number of rounds, so
-/// its own first line is short.
-const TICKET_NOTE: &str = "\
-Java's are means
-from another machine. The last row begins and ends with a sorted Vec of leases
-that borrow their names. Our naive is fast because it copies constant bytes.";
-
-/// The table that compares our times with those in Ignite's ticket, and the notes below it.
+/// The table that compares our times with those in Ignite's ticket, and two lines of notes.
 pub(super) fn text(times: &CodecTimes) -> String {
     format!(
-        "{}\n{FITTED_NOTE}\nleasehold's times are medians of {} rounds, without a store. {TICKET_NOTE}\n",
+        "{}\
+         Our times are medians of {} rounds, without a store. Java's are means from\n\
+         another machine. We chose a shape and a seed that give the ticket's sizes.\n",
         ticket_table(times),
         times.rounds.count
     )

@@ -14,6 +14,7 @@ mod source;
 mod tables;
 mod text;
 
+use std::io;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,6 +39,7 @@ use leasehold_text::time::PastTime;
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
 use crate::args::threshold::Threshold;
+use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
 use crate::output_file;
 use crate::query::range::TimeRangeArgs;
@@ -65,13 +67,13 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// directory itself.
 ///
 /// The first line compares everything that was stored with the naive format. The first table shows
-/// how large the batches would be if each were stored whole as naive, compact or columnar, and how
-/// long the average batch takes to encode and to decode. The next paragraph names the largest
-/// batch and its cause. The second table shows the sizes over time, including earlier runs, with
-/// the largest batch and the median and slowest commit of each row.
+/// what the batches would take as naive, compact or columnar, both if each were stored whole and
+/// with deltas. The bookkeeping comes on top of each figure. The table also shows how long the
+/// average batch takes to encode and to decode. The next paragraph names the largest batch and its
+/// cause. The second table shows the sizes over time, including earlier runs, with the largest
+/// batch and the median and slowest commit of each row.
 ///
-/// The size of a batch is that of its snapshot or delta. The busiest second counts all that was
-/// stored with its batches.
+/// The size of a batch is that of its snapshot or delta, with its header.
 ///
 /// "Stored" counts all keys and values that were written up to the last batch. Besides the batches
 /// and their headers, these are heartbeats, outages, the size records from which this report is
@@ -79,7 +81,7 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// that is written to the disk, because a store adds indexes and rewrites pages. The scenario that
 /// `run` keeps in the store does not count, because a real cluster has none.
 ///
-/// A size marked ≈ is estimated, because the batches were not stored whole in that format. A sample
+/// A size marked ≈ is estimated, because the batches were not stored in that way. A sample
 /// of the real size is taken whenever changes or the age of the leases may have moved it by 5 %.
 ///
 /// "Per day" is the mean rate of the selected range. It leaves out the times in which the cluster
@@ -155,11 +157,12 @@ pub(crate) struct Sizes {
     /// Let --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "html")]
     force: bool,
-    /// Show more rows, what the bytes were written for, and the space on disk. With --by table,
-    /// list all tables
+    /// Show more rows, the busiest second, what the bytes were written for, and the space on disk.
+    /// With --by table, list all tables
     #[arg(long)]
     all: bool,
-    /// Show more columns, among them the sizes in compact and columnar over time
+    /// Show more columns, among them the bytes per day of both layouts, and the sizes in compact
+    /// and columnar over time
     #[arg(long, conflicts_with_all = ["json", "csv"])]
     wide: bool,
     /// Print JSON
@@ -279,7 +282,11 @@ impl Sizes {
             let why = "no batch is stored in this range, so the page is not written";
             return Err(CommandError::with_context(file.display(), why));
         }
-        output_file::write(file, page::to_html(&report, largest).as_bytes(), self.force)
+        output_file::write(
+            file,
+            page::to_html(&report, largest, source.assumed_ages()).as_bytes(),
+            self.force,
+        )
     }
 
     fn print_comparison(
@@ -342,9 +349,9 @@ impl Sizes {
         } else if self.csv {
             print_with(|out| size_records::write_largest_csv(out, &report.largest))?;
         } else if report.largest.is_empty() {
-            self.print_result(source, &report.summary)?;
+            self.print_report(source, &report.summary, |_| Ok(()))?;
         } else {
-            print_with(|out| peaks::write_list(out, &report))?;
+            print_with_marks(|out| peaks::write_list(out, &report))?;
         }
         match note {
             Some(note) if self.is_text() => print(&paragraph(&note))?,
@@ -506,9 +513,9 @@ impl Sizes {
         rows: &[SizeRecord],
         summary: &SizeSummary,
     ) -> Result<(), CommandError> {
-        self.print_result(source, summary)?;
-        print_with(|out| text::write_rows(out, rows, self.wide))?;
-        self.print_notes(source, summary)
+        self.print_report(source, summary, |out| {
+            text::write_rows(out, rows, self.wide)
+        })
     }
 
     fn print_buckets(&self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
@@ -522,13 +529,19 @@ impl Sizes {
             }
             return print_with(|out| size_records::write_bucket_csv(out, &report.buckets));
         }
-        self.print_result(source, &report.summary)?;
-        print_with(|out| text::write_buckets(out, report, self.wide))?;
-        self.print_notes(source, &report.summary)
+        self.print_report(source, &report.summary, |out| {
+            text::write_buckets(out, report, self.wide)
+        })
     }
 
-    /// Prints the headline and the table of formats.
-    fn print_result(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
+    /// Prints the headline, the table of formats, the table that `write_table` writes, and the
+    /// details of `--all`.
+    fn print_report(
+        &self,
+        source: &Source,
+        summary: &SizeSummary,
+        write_table: impl FnOnce(&mut Vec<u8>) -> io::Result<()>,
+    ) -> Result<(), CommandError> {
         if summary.rows == 0 {
             return print(if self.range.is_unlimited() {
                 "No batch is stored.\n"
@@ -545,18 +558,19 @@ impl Sizes {
         } else {
             format_sizes(source)
         };
-        print_with(|out| text::write_result(out, summary, latest.as_ref()))
+        print_with_marks(|out| {
+            text::write_result(out, summary, latest.as_ref(), self.wide)?;
+            write_table(out)?;
+            if self.all {
+                text::write_details(out, summary, self.source.disk_bytes())?;
+            }
+            Ok(())
+        })?;
+        Self::print_notes(source, summary)
     }
 
-    /// Prints what follows the tables: the details of `--all`, a hint if there were outages, and a
-    /// note on an imported cluster.
-    fn print_notes(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
-        if summary.rows == 0 {
-            return Ok(());
-        }
-        if self.all {
-            print_with(|out| text::write_details(out, summary, self.source.disk_bytes()))?;
-        }
+    /// Prints a hint if there were outages, and the notes on an imported cluster.
+    fn print_notes(source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
         // Point to outages in this time, because the sizes don't reveal them: batches can be stored
         // regularly while some partitions have no lease.
         let query = OutagesQuery {
@@ -570,6 +584,9 @@ impl Sizes {
                 "{outages} in this time: see `leasehold outages`.\n"
             ))?;
         }
+        if let Some(ages) = source.assumed_ages() {
+            print(&paragraph(&ages.to_string()))?;
+        }
         match source {
             Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(catalog)) if catalog.record().kind == ClusterKind::Imported) => {
                 print(
@@ -579,6 +596,17 @@ impl Sizes {
             _ => Ok(()),
         }
     }
+}
+
+/// Prints what `write` writes, and then explains the marks on its figures.
+fn print_with_marks(
+    write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>,
+) -> Result<(), CommandError> {
+    let mut text = Vec::new();
+    write(&mut text).map_err(CommandError::from_output_error)?;
+    let text = String::from_utf8_lossy(&text);
+    print(&text)?;
+    explain_marks(&text).map_or(Ok(()), |marks| print(&paragraph(&marks)))
 }
 
 /// The size of the latest batch in each format. If that batch is damaged, this only warns and

@@ -4,10 +4,13 @@
 use std::fmt::Write;
 
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
 
 use crate::axis::Axis;
+use crate::format_table::FormatTable;
+use crate::marks::explain_marks;
 use crate::output::{bytes, rounded_micros, utc_seconds};
 use crate::page::{Page, escape, table_row, y_tick};
 use crate::query::sizes::peaks::{self, LIST_HEADER, size};
@@ -24,36 +27,40 @@ pub(super) const LISTED_BATCHES: usize = 10;
 const MAX_STEPS: f64 = 5.0;
 
 /// Makes the page of a report that has at least one batch, and lists up to `listed` of them.
-pub(super) fn to_html(report: &SizeReport, listed: usize) -> String {
+pub(super) fn to_html(report: &SizeReport, listed: usize, ages: Option<AssumedAges>) -> String {
     let summary = &report.summary;
     let time_axis = TimeAxis::of(report);
     let mut lines = vec![
         describe_stored(summary, "in all").replace('\n', ". ") + ".",
         format!(
-            "The batches are from {} to {}. All times are UTC, and ≈ marks an estimate.",
+            "The batches are from {} to {}. All times are UTC.",
             utc_seconds(time_axis.first),
             utc_seconds(time_axis.last)
         ),
     ];
     lines.extend(summary.largest.as_ref().map(peaks::describe_largest));
     lines.extend(peaks::describe_distribution(summary));
+    lines.extend(peaks::describe_busiest_second(summary));
+    lines.extend(ages.map(|ages| ages.to_string()));
     lines.extend(
         report
             .damaged
             .map(|range| format!("Incomplete: {}.", text::describe_damage(range))),
     );
     let sections = [
+        format_table(report),
         batch_chart(report, time_axis),
         stored_chart(report, time_axis),
         commit_chart(report, time_axis),
-        format_table(report),
         list(report, listed),
-    ];
+    ]
+    .concat();
+    lines.extend(explain_marks(&format!("{} {sections}", lines.join(" "))));
     let page = Page {
         title: "leasehold sizes",
         lines: &lines,
         style: include_str!("page.css"),
-        sections: &sections.concat(),
+        sections: &sections,
     };
     page.to_html()
 }
@@ -159,19 +166,40 @@ fn commit_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
 }
 
 fn format_table(report: &SizeReport) -> String {
-    let mut html = "<div class='scroll'><table class='figures'>\n".to_owned();
-    html += &table_row("th", &["", "in all", "per day", "encode", "decode"]);
-    for row in text::format_rows(&report.summary, None) {
-        let cells = [row.name, &row.range, &row.per_day, &row.encode, &row.decode];
+    let table = FormatTable {
+        summary: &report.summary,
+        latest: None,
+    };
+    let header = [
+        "",
+        "whole",
+        "with deltas",
+        "whole per day",
+        "with deltas per day",
+        "encode",
+        "decode",
+    ];
+    let mut html = "<div class='scroll'><table id='formats' class='figures'>\n".to_owned();
+    html += &table_row("th", &header);
+    for row in table.rows() {
+        let cells = [
+            row.name,
+            &row.whole,
+            &row.with_deltas,
+            &row.whole_per_day,
+            &row.with_deltas_per_day,
+            &row.encode,
+            &row.decode,
+        ];
         html += &table_row("td", &cells);
     }
     html += "</table></div>\n";
-    section(
-        "",
-        "Formats",
-        &text::describe_method(&report.summary),
-        &html,
-    )
+    let caption = format!(
+        "{} {}",
+        table.describe_deltas(),
+        table.describe_method(true)
+    );
+    section("wide", "Formats", &caption, &html)
 }
 
 fn list(report: &SizeReport, listed: usize) -> String {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use leasehold_metadata::records::sizes::{CommitFigures, ExplainedBatch, SizeReport, SizeSummary};
 
+use crate::marks::{UNKNOWN, estimate_mark, lower_bound_mark};
 use crate::output::{
     Table, bytes, count, factor, paragraph, rounded_micros, utc, utc_seconds, wrapped_message,
 };
@@ -25,22 +26,24 @@ pub(super) fn describe_largest(batch: &ExplainedBatch) -> String {
     )
 }
 
-/// One line with the median, the 99th percentile and the busiest second.
+/// A sentence with the median and the 99th percentile.
 pub(super) fn describe_distribution(summary: &SizeSummary) -> Option<String> {
     let mark = estimate_mark(summary.percentiles_are_estimates);
     let mut line = format!("Median {mark}{}", size(summary.median_bytes?));
     if let Some(p99) = summary.p99_bytes {
         line += &format!(", p99 {mark}{}", size(p99));
     }
-    if let Some(second) = summary.busiest_second {
-        line += &format!(
-            ". Busiest second: {}{} at {}",
-            lower_bound_mark(second.is_lower_bound),
-            size(second.stored_bytes),
-            utc_seconds(second.time)
-        );
-    }
     Some(line + ".")
+}
+
+pub(super) fn describe_busiest_second(summary: &SizeSummary) -> Option<String> {
+    let second = summary.busiest_second?;
+    Some(format!(
+        "Busiest second: {}{} at {}.",
+        lower_bound_mark(second.is_lower_bound),
+        size(second.stored_bytes),
+        utc_seconds(second.time)
+    ))
 }
 
 /// A sentence each about the median and the slowest commit, as far as they are known.
@@ -64,7 +67,7 @@ pub(super) fn median_commit(commits: Option<CommitFigures>) -> String {
         let mark = estimate_mark(commits.median_is_estimate);
         Some(format!("{mark}{}", rounded_micros(commits.median_us?)))
     });
-    text.unwrap_or_else(|| "-".to_owned())
+    text.unwrap_or_else(|| UNKNOWN.to_owned())
 }
 
 pub(super) fn slowest_commit(commits: Option<CommitFigures>) -> String {
@@ -72,22 +75,14 @@ pub(super) fn slowest_commit(commits: Option<CommitFigures>) -> String {
         let mark = lower_bound_mark(commits.slowest_is_lower_bound);
         Some(format!("{mark}{}", rounded_micros(commits.slowest_us?)))
     });
-    text.unwrap_or_else(|| "-".to_owned())
-}
-
-pub(super) const fn estimate_mark(is_estimate: bool) -> &'static str {
-    if is_estimate { "≈ " } else { "" }
-}
-
-const fn lower_bound_mark(is_lower_bound: bool) -> &'static str {
-    if is_lower_bound { "≥ " } else { "" }
+    text.unwrap_or_else(|| UNKNOWN.to_owned())
 }
 
 pub(super) fn size(number: u64) -> String {
     bytes(number as f64)
 }
 
-/// Writes the largest batch and the distribution, in about four lines.
+/// Writes the largest batch and the distribution, in about three lines.
 pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     let largest = summary.largest.as_ref().map(describe_largest);
     let sentences: Vec<_> = largest
@@ -99,7 +94,8 @@ pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::
 
 /// The cells of a batch in a list of the largest ones, below [`LIST_HEADER`].
 pub(super) fn list_cells(batch: &ExplainedBatch, summary: &SizeSummary) -> [String; 5] {
-    let known = |number: Option<u64>, show: fn(u64) -> String| number.map_or("-".to_owned(), show);
+    let known =
+        |number: Option<u64>, show: fn(u64) -> String| number.map_or(UNKNOWN.to_owned(), show);
     let median = summary.median_bytes.unwrap_or(0);
     [
         utc(batch.time),

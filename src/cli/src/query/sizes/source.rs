@@ -6,10 +6,13 @@ use std::num::NonZero;
 use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
 use leasehold_daemon::server::api::sizes::SizesQuery;
+use leasehold_daemon::status::Status;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::records;
 use leasehold_metadata::records::SizeRecord;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{BucketWidth, SizeReport, SizeRequest};
 use leasehold_text::time::PastTime;
 
@@ -31,6 +34,15 @@ impl Source {
             max_buckets,
             largest: NonZero::new(request.largest),
         })
+    }
+
+    /// The ages that an import has made up for the leases of the cluster. `None` also if that can't
+    /// be read, because a note must not keep a report from being shown.
+    pub(crate) fn assumed_ages(&self) -> Option<AssumedAges> {
+        match self {
+            Self::Instance(client) => client.get::<Status>("/v1/status", &[]).ok()?.assumed_starts,
+            Self::Store(store) => read_catalog(&**store).ok()??.record().assumed_ages,
+        }
     }
 
     /// The size of the latest batch in each format.

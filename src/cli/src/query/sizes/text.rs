@@ -8,18 +8,22 @@ use std::time::Duration;
 
 use leasehold_daemon::server::api::Formats;
 use leasehold_format::codec::Format;
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{
-    DamagedRange, FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
+    ByFormat, CommitFigures, DamagedRange, FormatFigures, RangeEnd, SizeBucket, SizeReport,
+    SizeSummary,
 };
 
+use crate::format_table::{FormatTable, LatestBatch};
+use crate::marks::{UNKNOWN, estimate_mark};
 use crate::output::{
-    Table, bytes, count, counted, decimal, paragraph, renewals_among_them, rounded_micros,
-    short_duration, table, utc, utc_seconds, wrapped_text,
+    Table, count, counted, decimal, paragraph, renewals_among_them, short_duration, table, utc,
+    utc_seconds, wrapped_text,
 };
-use crate::query::sizes::peaks::{self, estimate_mark, size};
+use crate::query::sizes::peaks::{self, size};
 use crate::stored_text::describe_stored;
 
 const LINE_WIDTH: usize = 80;
@@ -65,13 +69,9 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) 
         .only_if(wide)
         .right("stored", |row| size(row.stored_bytes))
         .right("naive", |row| size(row.naive_bytes))
-        .right("compact", |row| {
-            marked_size(row.formats[Format::Compact], 1.0)
-        })
+        .right("compact", |row| marked_size(row.formats[Format::Compact]))
         .only_if(wide)
-        .right("columnar", |row| {
-            marked_size(row.formats[Format::Columnar], 1.0)
-        })
+        .right("columnar", |row| marked_size(row.formats[Format::Columnar]))
         .only_if(wide)
         .write(out)
 }
@@ -93,7 +93,12 @@ pub(super) fn write_buckets(
         by if by.is_multiple_of(1_000) => "2026-03-20 09:46:40".len(),
         _ => usize::MAX,
     };
-    let has_commits = buckets.iter().any(|bucket| bucket.commits.is_some());
+    let is_in_most_rows = |figure: fn(CommitFigures) -> Option<f64>| {
+        let figures = buckets.iter().filter_map(|bucket| figure(bucket.commits?));
+        2 * figures.count() > buckets.len()
+    };
+    let has_medians = is_in_most_rows(|commits| commits.median_us);
+    let has_slowest = is_in_most_rows(|commits| commits.slowest_us);
     let table_with = |has_leases| {
         Table::of(buckets)
             .left("from (UTC)", move |bucket| {
@@ -106,20 +111,20 @@ pub(super) fn write_buckets(
             .right("stored", |bucket| size(bucket.stored_bytes))
             .right("naive", |bucket| size(bucket.naive_bytes))
             .right("compact", |bucket| {
-                marked_size(bucket.formats[Format::Compact], 1.0)
+                marked_size(bucket.formats[Format::Compact])
             })
             .only_if(wide)
             .right("columnar", |bucket| {
-                marked_size(bucket.formats[Format::Columnar], 1.0)
+                marked_size(bucket.formats[Format::Columnar])
             })
             .only_if(wide)
             .right("bookkeeping", |bucket| size(bucket.bookkeeping_bytes))
             .only_if(wide)
             .right("largest", |bucket| size(bucket.largest_bytes))
             .right("commit", |bucket| peaks::median_commit(bucket.commits))
-            .only_if(has_commits)
+            .only_if(has_medians)
             .right("slowest", |bucket| peaks::slowest_commit(bucket.commits))
-            .only_if(has_commits)
+            .only_if(has_slowest)
     };
     let width_of = |table: &Table<'_, SizeBucket>| {
         let text = table.text();
@@ -191,125 +196,60 @@ fn bar(fraction: f64, width: usize) -> String {
     bar
 }
 
-/// The size in a format times a factor, with a mark if it is an estimate.
-fn marked_size(figures: FormatFigures, factor: f64) -> String {
-    let Some(number) = figures.bytes else {
-        return "-".to_owned();
+/// The size of whole batches in a format, with a mark if it is an estimate.
+fn marked_size(figures: FormatFigures) -> String {
+    figures.bytes.map_or(UNKNOWN.to_owned(), |number| {
+        format!("{}{}", estimate_mark(figures.is_estimate), size(number))
+    })
+}
+
+/// The latest batch in the formats of the table.
+fn latest_batch(formats: &Formats) -> ByFormat<LatestBatch> {
+    let in_format = |format: Format| LatestBatch {
+        format,
+        bytes: formats.bytes.get(format.name()).copied().flatten(),
     };
-    let mark = estimate_mark(figures.is_estimate);
-    format!("{mark}{}", bytes(number as f64 * factor))
-}
-
-/// A row of the table of formats.
-#[derive(Default)]
-pub(super) struct FormatRow {
-    pub name: &'static str,
-    latest: String,
-    pub range: String,
-    pub per_day: String,
-    pub encode: String,
-    pub decode: String,
-}
-
-/// A row for each format, and one for all that was stored.
-pub(super) fn format_rows(summary: &SizeSummary, latest: Option<&Formats>) -> Vec<FormatRow> {
-    let naive_per_day = summary.naive_bytes_per_day;
-    let ranges_per_day = naive_per_day.map(|bytes| bytes / summary.naive_bytes.max(1) as f64);
-    let dash = || "-".to_owned();
-    let latest_in = |format: Format| *latest?.bytes.get(format.name())?;
-    let mut rows = Vec::new();
-    for (mut format, &figures) in summary.formats.iter() {
-        let needs_version_2 = latest_in(format).is_none() && latest_in(Format::CompactV2).is_some();
-        if format == Format::Compact && needs_version_2 {
-            format = Format::CompactV2;
+    ByFormat::from_fn(|format| {
+        let (latest, version_2) = (in_format(format), in_format(Format::CompactV2));
+        if format == Format::Compact && latest.bytes.is_none() && version_2.bytes.is_some() {
+            version_2
+        } else {
+            latest
         }
-        let latest = latest_in(format);
-        rows.push(FormatRow {
-            name: format.name(),
-            latest: latest.map_or_else(dash, size),
-            range: marked_size(figures, 1.0),
-            per_day: ranges_per_day.map_or_else(dash, |factor| marked_size(figures, factor)),
-            encode: figures.encode_us.map_or_else(dash, rounded_micros),
-            decode: figures.decode_us.map_or_else(dash, rounded_micros),
-        });
-    }
-    rows.push(FormatRow {
-        name: "stored",
-        range: size(summary.stored_bytes),
-        per_day: summary.stored_bytes_per_day.map_or_else(dash, bytes),
-        ..FormatRow::default()
-    });
-    rows
+    })
 }
 
-/// Writes the headline, the table of formats and the peaks of at least one batch, in about 15
+/// Writes the headline, the table of formats and the largest of at least one batch, in about 15
 /// lines.
 pub(super) fn write_result(
     out: &mut impl Write,
     summary: &SizeSummary,
     latest: Option<&Formats>,
+    wide: bool,
 ) -> io::Result<()> {
-    let rows = format_rows(summary, latest);
-    let has_times = summary.formats.has_times();
-    let range = format!("in {}", period(summary));
+    let table = FormatTable {
+        summary,
+        latest: latest.map(latest_batch),
+    };
     writeln!(out, "{}\n", describe_stored(summary, "in all"))?;
-    Table::of(&rows)
-        .left("", |row| row.name.to_owned())
-        .right("latest batch", |row| row.latest.clone())
-        .only_if(latest.is_some())
-        .right(&range, |row| row.range.clone())
-        .right("per day", |row| row.per_day.clone())
-        .only_if(summary.rate_period.is_some())
-        .right("encode", |row| row.encode.clone())
-        .only_if(has_times)
-        .right("decode", |row| row.decode.clone())
-        .only_if(has_times)
-        .write(out)?;
-    writeln!(out, "{}", wrapped_text(&describe_method(summary)))?;
+    write!(out, "{}", table.text(wide))?;
+    write!(out, "{}", paragraph(&table.describe_deltas()))?;
+    let method = table.describe_method(wide);
+    if !method.is_empty() {
+        write!(out, "{}", paragraph(&method))?;
+    }
     peaks::write_summary(out, summary)
 }
 
-/// The number of rows for which a screen has room below [`write_result`]. Three of its lines are
-/// needed for an empty line, the header of the rows, and the number of outages.
+/// The number of rows for which a screen has room below [`write_result`]. Four of its lines are
+/// needed for an empty line, the header of the rows, the marks, and the number of outages.
 pub(super) fn rows_on_screen(summary: &SizeSummary) -> u64 {
     let mut result = Vec::new();
+    let latest = Formats::of(0, &LeaseBatch::default());
     // Writing to memory can't fail.
-    let _ = write_result(&mut result, summary, None);
+    let _ = write_result(&mut result, summary, Some(&latest), false);
     let lines = String::from_utf8_lossy(&result).lines().count();
-    SCREEN_LINES.saturating_sub(lines + 3).max(1) as u64
-}
-
-/// Says how the figures in the table of formats were found.
-pub(super) fn describe_method(summary: &SizeSummary) -> String {
-    let mut text = "The formats assume whole batches".to_owned();
-    if summary.formats.has_times() {
-        text += ", and their times are medians without a store";
-    }
-    text += ". ≈ marks an estimate.";
-    if let Some(period) = summary.rate_period {
-        let period = rounded_duration(period);
-        text += &format!(" Per day is the mean of the {period} that the cluster ran.");
-    }
-    text
-}
-
-/// The time from the first batch to the last.
-fn period(summary: &SizeSummary) -> String {
-    let times = summary.first_time.zip(summary.last_time);
-    rounded_duration(times.map_or(Duration::ZERO, |(first, last)| last - first))
-}
-
-/// Formats a rounded duration. The first and the last batch of an hour are slightly less than an
-/// hour apart, but should be shown as `1h`.
-fn rounded_duration(time: Duration) -> String {
-    let millis = time.millis();
-    let unit = match millis {
-        ..1_000 => 1,
-        1_000..570_000 => 1_000,
-        _ => 60_000,
-    };
-    let rounded = millis.saturating_add(unit / 2) / unit * unit;
-    short_duration(Duration::from_millis(rounded))
+    SCREEN_LINES.saturating_sub(lines + 4).max(1) as u64
 }
 
 /// Writes what `--all` adds, after an empty line. `disk_bytes` is the size of the store's
@@ -320,6 +260,9 @@ pub(super) fn write_details(
     disk_bytes: Option<u64>,
 ) -> io::Result<()> {
     writeln!(out, "\n{}", wrapped_text(&describe_batches(summary)))?;
+    if let Some(second) = peaks::describe_busiest_second(summary) {
+        write!(out, "{}", paragraph(&second))?;
+    }
     if let Some(commits) = summary.commits {
         write!(out, "{}", paragraph(&peaks::describe_commits(commits)))?;
     }
@@ -329,8 +272,7 @@ pub(super) fn write_details(
     }
     writeln!(
         out,
-        "\nThese are bytes of keys and values; a store writes more than that to its disk.\n\
-         Stored batches include a header, which the table of formats leaves out."
+        "\nThese are bytes of keys and values; a store writes more than that to its disk."
     )?;
     if let Some(disk_bytes) = disk_bytes {
         writeln!(
@@ -410,8 +352,8 @@ fn ends(first: RangeEnd, last: RangeEnd) -> String {
 mod tests {
     use leasehold_format::model::hlc::HybridTimestamp;
     use leasehold_format::model::time::ClusterTime;
+    use leasehold_format::model::workload::Workload;
     use leasehold_metadata::records::request::{RecordKind, WriteCause};
-    use leasehold_metadata::records::sizes::CommitFigures;
 
     use super::*;
     use crate::output::assert_fits_80_columns;
@@ -423,6 +365,7 @@ mod tests {
             is_estimate: true,
             encode_us: Some(123_456.7),
             decode_us: Some(123_456.7),
+            ..FormatFigures::default()
         };
         let rows = [(0, RecordKind::Snapshot), (1, RecordKind::Delta)]
             .into_iter()
@@ -473,7 +416,8 @@ mod tests {
         };
         let mut text = Vec::new();
         write_rows(&mut text, &rows, false).unwrap();
-        write_result(&mut text, &summary, None).unwrap();
+        let latest = Formats::of(1, &Workload::Steady.generate());
+        write_result(&mut text, &summary, Some(&latest), false).unwrap();
         write_details(&mut text, &summary, Some(177_920_194_000)).unwrap();
         for by in [30, 3_600, 86_400].map(Duration::from_secs) {
             let report = SizeReport {

@@ -14,7 +14,7 @@ import { notify } from './redraw.js';
  *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null,
  *   outages: number, open_outages: number, without_candidate: number, lease_wait: string | null,
  *   compaction_warning: string | null,
- *   format_sample: import('./formats.js').FormatSample | null,
+ *   format_sample: import('./formats.js').FormatSample | null, assumed_starts: { max_age_ms: number } | null,
  *   commit_times: import('./formats.js').CommitTimes | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status

@@ -1,11 +1,11 @@
 // @ts-check
-// The first panel: the size of a batch and the times to encode and decode it, in three formats, as a table and as charts of the selected range.
+// The first panel: the size of a batch, whole and with deltas, and the times to encode and decode it, in three formats, as a table and as charts of the selected range.
 
 import { coveredBuckets } from './bucket-charts.js';
 import { chart, drawLabels, highestWithoutOutlier, ink, rem } from './chart.js';
 import { cluster } from './cluster.js';
 import { create, element, setText } from './dom.js';
-import { bytes, clock, comparison, dayAndClock, micros, plural } from './format.js';
+import { bytes, clock, comparison, dayAndClock, duration, micros, plural } from './format.js';
 import { loaded } from './history.js';
 import { currentPeaks, drawPeaks } from './peak-marks.js';
 import { shown } from './range.js';
@@ -18,10 +18,10 @@ import { onChange } from './redraw.js';
  * @typedef {{ encode_us: Percentiles, store_us: Percentiles, is_sync_deferred: boolean, has_simulated_delays: boolean }} CommitTimes
  * @typedef {Record<string, Figures | undefined>} Batch the figures of one batch, by the names of `LINES`
  * @typedef {{ time: number, batch: Batch }} Point
- * @typedef {'bytes' | 'encode_us' | 'decode_us'} Field
+ * @typedef {'bytes' | 'bytes_with_deltas' | 'encode_us' | 'decode_us'} Field
  */
 
-/** The rows of the table, and the lines of the charts. */
+/** The lines of the charts. */
 const LINES = [
   { name: 'naive', ink: '--naive' },
   { name: 'compact', ink: '--compact' },
@@ -29,11 +29,14 @@ const LINES = [
   { name: 'stored', ink: '--good' },
 ];
 
+/** The rows of the table. */
+const ROWS = ['naive', 'compact', 'columnar', 'bookkeeping', 'stored'];
+
 /** The columns of the table. @type {Field[]} */
-const FIELDS = ['bytes', 'encode_us', 'decode_us'];
+const FIELDS = ['bytes', 'bytes_with_deltas', 'encode_us', 'decode_us'];
 
 export function startFormats() {
-  for (const { name } of LINES) {
+  for (const name of ROWS) {
     element(`format-${name}`).append(...FIELDS.map(() => create('td', '', create('b', '', '–'), ' ', create('small'))));
   }
   startChart('sizes', 'bytes', sizePoints);
@@ -52,7 +55,10 @@ function storedLine() {
 function meanBatch(sums, batches) {
   const lines = Object.entries(sums.formats);
   if (storedLine() === 'stored') lines.push(['stored', { bytes: sums.stored_bytes }]);
-  return Object.fromEntries(lines.map(([name, figures]) => [name, { ...figures, bytes: figures.bytes && figures.bytes / batches }]));
+  const mean = (/** @type {number | null | undefined} */ total) => (total ? total / batches : null);
+  return Object.fromEntries(
+    lines.map(([name, figures]) => [name, { ...figures, bytes: mean(figures.bytes), bytes_with_deltas: mean(figures.bytes_with_deltas) }]),
+  );
 }
 
 /** The newest sample, if it is in the range. The history keeps only some of the samples. @returns {Point | null} */
@@ -85,7 +91,9 @@ function timePoints() {
 function describe(figures, field) {
   const value = figures?.[field];
   if (!value) return '–';
-  return field === 'bytes' ? `${figures.is_estimate ? '≈ ' : ''}${bytes(value)}` : micros(value);
+  if (field === 'encode_us' || field === 'decode_us') return micros(value);
+  const isEstimate = field === 'bytes' ? figures.is_estimate : figures.is_estimate_with_deltas;
+  return `${isEstimate ? '≈ ' : ''}${bytes(value)}`;
 }
 
 /** Round values on a logarithmic axis, as many as fit. @param {any} u */
@@ -152,37 +160,60 @@ function startChart(id, field, currentPoints) {
   });
 }
 
+/**
+ * The rows of the table for the mean batch of a range. The stored bytes stand in the column of the layout that most batches have.
+ * @param {import('./history.js').Summary} summary @returns {Batch}
+ */
+function meanRows(summary) {
+  const rows = meanBatch(summary, summary.rows);
+  const bookkeeping = summary.bookkeeping_bytes / summary.rows;
+  rows.bookkeeping = { bytes: bookkeeping, bytes_with_deltas: bookkeeping };
+  if (rows.stored && 2 * summary.deltas > summary.rows) rows.stored = { bytes: null, bytes_with_deltas: rows.stored.bytes };
+  return rows;
+}
+
 /** Shows the mean batch of the range, so that the table describes the same batches as the headline. */
 function updateTable() {
   const summary = loaded.sizes?.summary;
-  const mean = summary?.rows ? meanBatch(summary, summary.rows) : {};
+  const mean = summary?.rows ? meanRows(summary) : {};
   const live = liveSample()?.batch;
   const figuresOf = (/** @type {string} */ name) => ({ bytes: null, ...live?.[name], ...mean[name] });
-  for (const { name } of LINES) {
+  for (const name of ROWS) {
     const row = element(`format-${name}`);
     const [tag, ...ratios] = row.querySelectorAll('small');
-    row.hidden = name === 'stored' && !mean.stored;
+    const isFormat = name !== 'stored' && name !== 'bookkeeping';
+    row.hidden = !isFormat && !mean[name];
     row.dataset.stored = String(name === storedLine());
-    setText(tag, name === storedLine() && name !== 'stored' ? 'stored' : '');
+    setText(tag, name === storedLine() && isFormat ? 'stored' : '');
     FIELDS.forEach((field, i) => {
       const value = figuresOf(name)[field];
-      const naive = figuresOf('naive')[field];
-      const [less, more] = field === 'bytes' ? ['smaller', 'larger'] : ['faster', 'slower'];
-      setText(row.querySelectorAll('b')[i], describe(figuresOf(name), field));
-      setText(ratios[i], value && naive ? comparison(value, naive, less, more) : '');
+      const isSize = field === 'bytes' || field === 'bytes_with_deltas';
+      // Without the bookkeeping, a ratio would promise far more than deltas save.
+      const hasRatio = name === 'stored' || (isFormat && field !== 'bytes_with_deltas');
+      const naive = figuresOf('naive')[isSize ? 'bytes' : field];
+      const [less, more] = isSize ? ['smaller', 'larger'] : ['faster', 'slower'];
+      setText(row.querySelectorAll('b')[i], isFormat || value ? describe(figuresOf(name), field) : '');
+      setText(ratios[i], hasRatio && value && naive ? comparison(value, naive, less, more) : '');
     });
   }
   const leases = buckets().map((bucket) => bucket.leases);
   const most = `${new Set(leases).size > 1 ? 'up to ' : ''}${plural(Math.max(...leases), 'lease')}`;
   setText(element('formats-now'), leases.length > 0 ? `one batch of ${most}, typical of this range` : '');
   const notes = cluster.status?.format_sample?.formats.flatMap(({ format, note }) => (note ? [`${format}: ${note}.`] : [])) ?? [];
-  if (Object.values(mean).some((figures) => figures?.is_estimate)) notes.unshift('≈ marks a size that is estimated from samples.');
-  const whole = summary?.formats[storedLine()]?.bytes;
-  if (whole && comparison(whole, summary.naive_bytes) !== comparison(summary.stored_bytes, summary.naive_bytes)) {
-    notes.push('The headline also counts keys and bookkeeping.');
-  }
+  if (Object.values(mean).some((figures) => figures?.is_estimate || figures?.is_estimate_with_deltas)) notes.unshift('≈ marks an estimate.');
+  if (mean.bookkeeping) notes.unshift(describeDeltas(mean));
+  if (cluster.status?.assumed_starts) notes.push(`The import has assumed random ages of up to ${duration(cluster.status.assumed_starts.max_age_ms)}.`);
   notes.push('Sizes are means, and dots in their chart are peaks. Times are medians of the codecs alone.', ...describeCommits());
   setText(element('formats-notes'), notes.join(' '));
+}
+
+/** Says that the bookkeeping comes on top of each size, and how large its share is with deltas. @param {Batch} mean */
+function describeDeltas(mean) {
+  const bookkeeping = mean.bookkeeping?.bytes ?? 0;
+  const withDeltas = mean[storedLine()]?.bytes_with_deltas;
+  if (!withDeltas) return 'Bookkeeping comes on top of each size.';
+  const total = storedLine() === 'stored' ? withDeltas : withDeltas + bookkeeping;
+  return `Bookkeeping comes on top of each size. With deltas, it is ${Math.round((100 * bookkeeping) / total)} % of ${bytes(total)} a batch.`;
 }
 
 /** Sentences on the times of the commits, or none if this process has not committed a batch. */

@@ -11,12 +11,13 @@ import { notify, onChange } from './redraw.js';
 /**
  * @typedef {import('./peaks.js').LargestBatch} LargestBatch
  * @typedef {import('./range.js').Range} Range
- * @typedef {{ bytes: number | null, is_estimate?: boolean, encode_us?: number | null, decode_us?: number | null }} Figures
+ * @typedef {{ bytes: number | null, is_estimate?: boolean, bytes_with_deltas?: number | null,
+ *   is_estimate_with_deltas?: boolean, encode_us?: number | null, decode_us?: number | null }} Figures
  * @typedef {{ from_ms: number, to_ms: number, batches: number, leases: number, stored_bytes: number,
  *   record_bytes: number, largest: LargestBatch | null, naive_bytes: number,
  *   formats: Record<string, Figures> }} Bucket
  * @typedef {{ rows: number, first_time: number | null, last_time: number | null, stored_bytes: number,
- *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
+ *   bookkeeping_bytes: number, deltas: number, naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
  * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary, damaged?: { from_ms: number, to_ms: number },
  *   merged?: { first_time: number, last_time: number } }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],

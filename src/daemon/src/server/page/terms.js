@@ -10,6 +10,7 @@ const EXPLANATIONS = {
   compact: 'The format of Apache Ignite 3. It writes each node only once, and writes times and ids as differences.',
   columnar: 'The smallest format. It compresses each field of the leases separately.',
   snapshot: 'A batch that is stored whole, not as its changes.',
+  deltas: 'Most batches are stored as their changes, and only a few whole. A reader needs the last whole one and all later deltas.',
   stored: 'The size of all stored keys and values, divided by the number of batches.',
   bookkeeping: 'Everything that is stored with the batches: keys, size records and heartbeats.',
   merged: 'Old size records are merged into sums of 10 minutes. Such a sum can only be counted whole.',

@@ -168,6 +168,17 @@ impl DeltaLog {
         }
     }
 
+    /// This log, as if its leases were the result of this number of deltas.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn at_index(self, delta_index: u64) -> Self {
+        Self {
+            delta_index,
+            renewed_from: None,
+            ..self
+        }
+    }
+
     /// Revision of the snapshot.
     pub fn snapshot_revision(&self) -> u64 {
         self.snapshot_revision

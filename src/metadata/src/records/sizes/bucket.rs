@@ -4,20 +4,21 @@
 //! A bucket has the version 5, a byte of flags, 45 varints (`bucket_numbers.rs`) and the samples of
 //! each format, followed by added fields like those of a size record. Field 1 has its peaks
 //! (`peaks.rs`). Field 2 has the entries of field 2 of its size records, counted back from its last
-//! batch.
+//! batch. Field 3 has 29 more varints: `bookkeeping`, and then `layouts` for each format.
 //!
 //! Versions 3 and 4 have only the sums of the measured times, so the mean of such a bucket counts
 //! as one sample.
 
 use std::time::Duration;
 
+use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::Entry;
 
 use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, checked, time_in_key};
 use crate::records::sizes::bucket_numbers::{
-    details, put_numbers, read_details, read_numbers, running, sizes, totals,
+    bookkeeping, details, layouts, put_numbers, read_details, read_numbers, running, sizes, totals,
 };
 use crate::records::sizes::commits::{self, CommitWindow};
 use crate::records::sizes::earlier_buckets;
@@ -41,6 +42,7 @@ const INCOMPLETE_FLAG: u8 = 2;
 /// The numbers of the added fields.
 const PEAKS_FIELD: i64 = 1;
 const COMMITS_FIELD: i64 = 2;
+const LAYOUTS_FIELD: i64 = 3;
 
 /// Rounds a time down to the start of its 10 minutes, for which old size records are stored
 /// together.
@@ -124,6 +126,7 @@ impl StoredBucket {
         }
         let commits = commits::encode(&self.commits, sums.last.time);
         self.added.add(COMMITS_FIELD, commits);
+        self.added.add(LAYOUTS_FIELD, encode_layouts(sums));
         self.added.encode(&mut value);
         value
     }
@@ -142,6 +145,10 @@ impl StoredBucket {
         };
         let mut added = AddedFields::decode(&mut reader)?;
         let start = bucket_start(sums.first.time);
+        match added.take(LAYOUTS_FIELD, |reader| read_layouts(reader, sums.clone())) {
+            Some(complete) => sums = complete,
+            None => earlier_buckets::estimate_layouts(&mut sums),
+        }
         let peaks = added.take(PEAKS_FIELD, |reader| Peaks::decode(reader, start));
         sums.peaks = peaks.or_else(|| earlier_buckets::estimate_peaks(&sums));
         let commits = added.take(COMMITS_FIELD, |reader| {
@@ -182,6 +189,24 @@ fn read_fixed_part(reader: &mut Reader<'_>) -> Result<SizeSums, LayoutError> {
     }
     for format in STORED_FORMATS {
         sums.formats[format].samples = TimeSamples::decode(reader)?;
+    }
+    Ok(sums)
+}
+
+fn encode_layouts(sums: &mut SizeSums) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_numbers(&mut out, bookkeeping(sums));
+    for format in STORED_FORMATS {
+        put_numbers(&mut out, layouts(sums, format));
+    }
+    out
+}
+
+/// Completes `sums` with the numbers of [`encode_layouts`].
+fn read_layouts(reader: &mut Reader<'_>, mut sums: SizeSums) -> Result<SizeSums, DecodeError> {
+    read_numbers(reader, bookkeeping(&mut sums))?;
+    for format in STORED_FORMATS {
+        read_numbers(reader, layouts(&mut sums, format))?;
     }
     Ok(sums)
 }

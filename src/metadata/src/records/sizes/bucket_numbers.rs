@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
+use leasehold_format::codec::{DecodeError, Format};
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 
-use crate::records::sizes::formats::FormatSums;
+use crate::records::sizes::formats::{Accuracy, FormatSums};
 use crate::records::sizes::layout::STORED_FORMATS;
 use crate::records::sizes::sums::{RunningSums, SizeSums};
 
@@ -80,9 +80,38 @@ pub(super) fn details(sums: &mut SizeSums) -> [&mut dyn StoredNumber; 16] {
 /// The sizes in one format, in their stored order.
 pub(super) fn sizes(sums: &mut FormatSums) -> [&mut dyn StoredNumber; 3] {
     [
-        &mut sums.bytes,
+        &mut sums.bytes.whole,
         &mut sums.unknown_naive_bytes,
         &mut sums.estimates,
+    ]
+}
+
+/// The bookkeeping of the first batch, of the last one, and behind the rates per day.
+pub(super) fn bookkeeping(sums: &mut SizeSums) -> [&mut dyn StoredNumber; 5] {
+    [
+        &mut sums.first.bookkeeping_bytes,
+        &mut sums.first.other_bytes,
+        &mut sums.last.bookkeeping_bytes,
+        &mut sums.last.other_bytes,
+        &mut sums.running.bookkeeping_bytes,
+    ]
+}
+
+/// The sizes of one format in both layouts that [`sizes`] lacks, in their stored order.
+pub(super) fn layouts(sums: &mut SizeSums, format: Format) -> [&mut dyn StoredNumber; 8] {
+    let total = &mut sums.formats[format];
+    let first = &mut sums.first.formats[format];
+    let last = &mut sums.last.formats[format];
+    let running = &mut sums.running.formats[format];
+    [
+        &mut total.accuracy_with_deltas,
+        &mut total.bytes.with_deltas,
+        &mut first.whole,
+        &mut first.with_deltas,
+        &mut last.whole,
+        &mut last.with_deltas,
+        &mut running.whole,
+        &mut running.with_deltas,
     ]
 }
 
@@ -118,6 +147,20 @@ impl StoredNumber for u64 {
 
     fn set(&mut self, number: u64) {
         *self = number;
+    }
+}
+
+impl StoredNumber for Accuracy {
+    fn get(&self) -> u64 {
+        *self as u64
+    }
+
+    fn set(&mut self, number: u64) {
+        *self = match number {
+            0 => Self::Exact,
+            1 => Self::Estimate,
+            _ => Self::Unknown,
+        };
     }
 }
 

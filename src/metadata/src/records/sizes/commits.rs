@@ -2,9 +2,9 @@
 //!
 //! The time of a commit is known only when its size record is already stored, and a time in each
 //! size record would take too much space. So the commits of one minute are summed up as a
-//! [`CommitWindow`], which is stored with a later size record. Which record that is does not depend
-//! on the measured times, and neither does its length. A simulation therefore stores as many bytes
-//! on a slow machine as on a fast one.
+//! [`CommitWindow`], which is stored with a later size record. In a fast simulation, which record
+//! that is does not depend on the measured times, and neither does its length. It therefore stores
+//! as many bytes on a slow machine as on a fast one.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 pub struct CommitFigures {
     /// The median time of a commit, microseconds. Null if the span has only parts of minutes.
     pub median_us: Option<f64>,
-    /// Whether the median is estimated from those of several minutes, or leaves out a part of one.
+    /// Whether the median is estimated from those of several minutes, or leaves out some commits.
     pub median_is_estimate: bool,
     /// The longest time of a commit, microseconds. Null if the span has only parts of minutes, and
     /// their slowest commits are outside it.
@@ -35,15 +35,17 @@ pub struct CommitFigures {
     #[serde(default, with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
     pub slowest_time: Option<ClusterTime>,
-    /// Whether a slower commit is possible, in a minute of which the span has only a part.
+    /// Whether a slower commit is possible: in a minute of which the span has only a part, or
+    /// among the last commits of a process, whose times are not stored.
     pub slowest_is_lower_bound: bool,
 }
 
 impl CommitFigures {
-    /// The figures of the batches from `first` to `last`, both included. `windows` must be
-    /// [`sorted`]. `None` if no window covers any of that time.
+    /// The figures of a number of `batches` from `first` to `last`, both included. `windows` must
+    /// be [`sorted`]. `None` if no window covers any of that time.
     pub(super) fn of(
         windows: &[CommitWindow],
+        batches: u64,
         first: ClusterTime,
         last: ClusterTime,
     ) -> Option<Self> {
@@ -51,6 +53,10 @@ impl CommitFigures {
         let end = windows.partition_point(|window| window.first <= last);
         let windows = windows.get(start..end).filter(|found| !found.is_empty())?;
         let is_inside = |time| (first..=last).contains(&time);
+        let commits = windows.iter().map(|window| window.commits);
+        let lacks_commits = commits.fold(0, u64::saturating_add) < batches
+            || windows.first().is_some_and(|window| window.first > first)
+            || windows.last().is_some_and(|window| window.last < last);
         // A part of a window can differ from its median by any factor.
         let whole = windows
             .iter()
@@ -63,12 +69,12 @@ impl CommitFigures {
         let micros = |units: u32| f64::from(units) / TIME_UNITS_PER_MICRO;
         Some(Self {
             median_us: median.map(micros),
-            median_is_estimate: median.is_some() && windows.len() > 1,
+            median_is_estimate: median.is_some() && (windows.len() > 1 || lacks_commits),
             slowest_us: slowest.map(|commit| micros(commit.duration)),
             slowest_time: slowest.map(|commit| commit.batch_time),
             slowest_is_lower_bound: slowest.is_some_and(|slowest| {
                 let mut durations = windows.iter().map(|window| window.slowest.duration);
-                durations.any(|duration| duration > slowest.duration)
+                lacks_commits || durations.any(|duration| duration > slowest.duration)
             }),
         })
     }
@@ -177,37 +183,50 @@ pub(super) fn decode(
 
 /// The commits of this process whose times are not stored yet.
 #[derive(Debug, Default)]
-pub struct PendingCommits(Vec<Commit>);
+pub struct PendingCommits {
+    commits: Vec<Commit>,
+    /// The duration of the slowest commit that this process has stored.
+    slowest_stored: u32,
+}
 
 impl PendingCommits {
     /// Adds the commit of the batch with this time.
     pub fn add(&mut self, batch_time: ClusterTime, duration: Duration) {
         // The reply to a write that has timed out can arrive after that of a later batch.
-        let position = self.0.partition_point(|c| c.batch_time <= batch_time);
+        let position = self.commits.partition_point(|c| c.batch_time <= batch_time);
         let duration = encode_micros(Some(duration.as_secs_f64() * 1e6));
         let commit = Commit {
             batch_time,
             duration,
         };
-        self.0.insert(position, commit);
+        self.commits.insert(position, commit);
     }
 
     /// The time of the oldest batch.
     pub fn oldest(&self) -> Option<ClusterTime> {
-        self.0.first().map(|commit| commit.batch_time)
+        self.commits.first().map(|commit| commit.batch_time)
+    }
+
+    /// Whether one of these commits took more than twice as long as any that is stored. That can
+    /// happen only a few times in the life of a process.
+    pub fn has_new_peak(&self) -> bool {
+        let mut durations = self.commits.iter().map(|commit| commit.duration);
+        durations.any(|duration| duration / 2 > self.slowest_stored)
     }
 
     /// The windows of all these commits.
     pub fn windows(&self) -> Vec<CommitWindow> {
         let minute = |commit: &Commit| commit.batch_time.floor_to(WINDOW);
-        let minutes = self.0.chunk_by(|a, b| minute(a) == minute(b));
+        let minutes = self.commits.chunk_by(|a, b| minute(a) == minute(b));
         minutes.filter_map(CommitWindow::of).collect()
     }
 
     /// Forgets the commits of windows that have been stored.
     pub fn remove(&mut self, stored: &[CommitWindow]) {
-        if let Some(window) = stored.last() {
-            self.0.retain(|commit| commit.batch_time > window.last);
+        for window in stored {
+            self.slowest_stored = self.slowest_stored.max(window.slowest.duration);
+            self.commits
+                .retain(|commit| commit.batch_time > window.last);
         }
     }
 }
@@ -233,7 +252,7 @@ mod tests {
 
     #[test]
     fn figures_of_one_minute_are_exact() {
-        let figures = CommitFigures::of(&two_minutes().windows(), at(0), at(50));
+        let figures = CommitFigures::of(&two_minutes().windows(), 6, at(0), at(50));
         let expected = CommitFigures {
             median_us: Some(30e3),
             median_is_estimate: false,
@@ -248,7 +267,8 @@ mod tests {
     fn part_of_a_minute_never_gets_a_commit_from_outside() {
         let windows = two_minutes().windows();
         let slowest = |first, last| {
-            let figures = CommitFigures::of(&windows, at(first), at(last)).unwrap();
+            let figures =
+                CommitFigures::of(&windows, (last - first) / 10 + 1, at(first), at(last)).unwrap();
             assert_eq!(figures.median_us.is_some(), last == 110);
             assert_eq!(figures.median_is_estimate, last == 110);
             (figures.slowest_us, figures.slowest_is_lower_bound)
@@ -257,7 +277,30 @@ mod tests {
         assert_eq!(slowest(10, 20), (Some(3e6), false));
         assert_eq!(slowest(30, 50), (None, false));
         assert_eq!(slowest(30, 110), (Some(110e3), true));
-        assert_eq!(CommitFigures::of(&windows, at(111), at(200)), None);
+        assert_eq!(CommitFigures::of(&windows, 9, at(111), at(200)), None);
+    }
+
+    #[test]
+    fn slowest_commit_is_a_lower_bound_if_any_time_is_missing() {
+        let windows = two_minutes().windows();
+        for (batches, first, last, is_missing) in
+            [(12, 0, 110, false), (13, 0, 110, true), (11, 20, 120, true)]
+        {
+            let figures = CommitFigures::of(&windows, batches, at(first), at(last)).unwrap();
+            assert_eq!(figures.slowest_us, Some(3e6));
+            assert_eq!(figures.slowest_is_lower_bound, is_missing, "{batches}");
+        }
+    }
+
+    #[test]
+    fn peak_is_new_if_it_doubles_the_slowest_stored_commit() {
+        let mut pending = two_minutes();
+        assert!(pending.has_new_peak());
+        pending.remove(&pending.windows());
+        for (seconds, is_new) in [(6, false), (7, true)] {
+            pending.add(at(120 + seconds), Duration::from_secs(seconds));
+            assert_eq!(pending.has_new_peak(), is_new);
+        }
     }
 
     #[test]

@@ -3,12 +3,15 @@
 //! Versions 3 and 4 have the sums of the measured times instead of the single samples. The mean
 //! time of such a bucket becomes one sample, for a batch of its mean size. These versions have no
 //! peaks either, and neither has a bucket of version 5 from before release 0.4.0.
+//! Before release 0.7.0, no bucket has sizes with deltas.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
+use leasehold_format::codec::record::header_size;
 
 use crate::records::sizes::bucket_numbers::{read_details, read_numbers, running, sizes, totals};
 use crate::records::sizes::by_format::ByFormat;
+use crate::records::sizes::formats::{Accuracy, LayoutBytes, scale};
 use crate::records::sizes::layout::STORED_FORMATS;
 use crate::records::sizes::peaks::{Peak, Peaks};
 use crate::records::sizes::samples::{TIME_UNITS_PER_MICRO, TimeSamples};
@@ -29,6 +32,7 @@ pub(super) fn read_version_3(reader: &mut Reader<'_>) -> Result<SizeSums, Decode
         batches: sums.batches.saturating_sub(1),
         stored_bytes: sums.stored_bytes().saturating_sub(sums.first.stored_bytes),
         naive_bytes: sums.naive_bytes.saturating_sub(sums.first.naive_bytes),
+        ..RunningSums::default()
     };
     Ok(sums)
 }
@@ -98,4 +102,52 @@ pub(super) fn estimate_peaks(sums: &SizeSums) -> Option<Peaks> {
         seconds: Seconds::of_batch(from, bytes),
         is_partly_unknown: true,
     })
+}
+
+/// Derives the sizes in both layouts from the other sums of a bucket. A single batch is assumed to
+/// save as much as the mean one. The sizes with deltas are only known if the cluster has stored
+/// deltas throughout.
+pub(super) fn estimate_layouts(sums: &mut SizeSums) {
+    if sums.batches == 0 {
+        return;
+    }
+    let mean_bookkeeping = sums.bookkeeping_bytes / sums.batches;
+    sums.first.bookkeeping_bytes = mean_bookkeeping;
+    sums.last.bookkeeping_bytes = mean_bookkeeping;
+    sums.running.bookkeeping_bytes = mean_bookkeeping.saturating_mul(sums.running.batches);
+
+    let snapshots = sums.whole.count;
+    let deltas = sums.batches.saturating_sub(snapshots);
+    let [_, snapshot_bytes, ..] = sums.purposes;
+    let has_layout_delta = deltas > 0 && snapshot_bytes == sums.whole.bytes;
+    let mean_delta = sums.delta_bytes / deltas.max(1);
+    for (format, total) in sums.formats.iter_mut() {
+        let mean_snapshot =
+            (total.bytes.whole / sums.batches).saturating_add(header_size(format) as u64);
+        let (accuracy, snapshot_bytes) = if !has_layout_delta {
+            (Accuracy::Unknown, 0)
+        } else if total.stored_whole == snapshots {
+            (Accuracy::Exact, sums.whole.bytes)
+        } else if total.unknown_naive_bytes > 0 {
+            (Accuracy::Unknown, 0)
+        } else {
+            (Accuracy::Estimate, mean_snapshot.saturating_mul(snapshots))
+        };
+        total.accuracy_with_deltas = accuracy;
+        total.bytes.with_deltas = snapshot_bytes.saturating_add(sums.delta_bytes);
+        // The first batch of a cluster is a snapshot, which the rates per day must leave out.
+        let first = if sums.first_is_startup && snapshots > 0 {
+            snapshot_bytes / snapshots
+        } else {
+            mean_delta
+        };
+        let part = |naive_bytes, with_deltas| LayoutBytes {
+            whole: scale(total.bytes.whole, naive_bytes, sums.naive_bytes).unwrap_or(0),
+            with_deltas,
+        };
+        let others = total.bytes.with_deltas.saturating_sub(first);
+        sums.first.formats[format] = part(sums.first.naive_bytes, first);
+        sums.last.formats[format] = part(sums.last.naive_bytes, mean_delta);
+        sums.running.formats[format] = part(sums.running.naive_bytes, others);
+    }
 }

@@ -14,14 +14,17 @@
 //!
 //! The process that executes a write completes the size record with what the driver does not know:
 //! the [`UnrecordedBytes`] of other writes, the [`FormatFigures`] of the formats that are not
-//! stored, the times of earlier commits, and whether the process is still starting.
+//! stored, the batch's [`DeltaPosition`], the times of earlier commits, and whether the process is
+//! still starting.
 
 mod bucket;
 mod bucket_numbers;
 mod by_format;
 mod commits;
+mod deltas;
 mod earlier_buckets;
 mod estimator;
+mod events;
 mod explanation;
 mod formats;
 mod layout;
@@ -43,13 +46,15 @@ mod unrecorded;
 pub use crate::records::sizes::bucket::{MERGED_BUCKET, StoredBucket};
 pub use crate::records::sizes::by_format::ByFormat;
 pub use crate::records::sizes::commits::{CommitFigures, CommitWindow, PendingCommits};
+pub use crate::records::sizes::deltas::{DeltaEstimator, DeltaPosition, UnstoredLog};
 pub use crate::records::sizes::estimator::{MIN_BULK_CHANGES, SizeEstimator};
+pub use crate::records::sizes::events::{Event, EventKind};
 pub use crate::records::sizes::explanation::ExplainedBatch;
 pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
 pub use crate::records::sizes::layout::LayoutError;
 pub(crate) use crate::records::sizes::merge::merge_transaction;
-pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
-pub use crate::records::sizes::read::{read, read_page};
+pub(crate) use crate::records::sizes::read::for_each_entry;
+pub use crate::records::sizes::read::{read, read_last, read_page};
 pub use crate::records::sizes::report::{
     BucketWidth, DamagedRange, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket,
     SizeReport, SizeRequest, round_width, summarize,

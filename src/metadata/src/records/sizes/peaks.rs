@@ -62,20 +62,24 @@ impl Peaks {
     pub(super) fn of(size_record: &SizeRecord) -> Self {
         let mut sizes = SizeCounts::default();
         sizes.add(size_record.record_bytes, 1);
+        let own_bytes = size_record
+            .stored_bytes
+            .saturating_sub(size_record.other_bytes);
         Self {
             largest: Peak::of(size_record),
             sizes,
-            seconds: Seconds::of_batch(size_record.time, size_record.stored_bytes),
+            seconds: Seconds::of_batch(size_record.time, own_bytes),
             is_partly_unknown: false,
         }
     }
 
-    pub(super) fn append(&mut self, later: &Self) {
+    /// Adds later batches. `bytes_between` count for the second of the first of them.
+    pub(super) fn append(&mut self, later: &Self, bytes_between: u64) {
         if later.largest.bytes() > self.largest.bytes() {
             self.largest = later.largest.clone();
         }
         self.sizes.append(&later.sizes);
-        self.seconds.append(&later.seconds);
+        self.seconds.append(&later.seconds, bytes_between);
         self.is_partly_unknown |= later.is_partly_unknown;
     }
 

@@ -58,7 +58,7 @@ pub fn read(
 ///
 /// # Errors
 /// As [`read`].
-pub(crate) fn read_last(
+pub fn read_last(
     store: &dyn Metastorage,
     until: ClusterTime,
 ) -> Result<Option<SizeRecord>, ReadError> {

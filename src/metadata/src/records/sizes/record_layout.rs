@@ -31,8 +31,9 @@
 //! | 6 | `confirmation` | The timings have changed, or the driver suspects lost writes and checks that the nodes receive its batches. |
 //!
 //! Field 1 has the facts that explain a large batch (`facts.rs`), and is absent if the batch only
-//! renews all leases. Field 2 has the times of earlier commits (`commits.rs`). A little-endian
-//! CRC-32 ends the value.
+//! renews all leases. Field 2 has the times of earlier commits (`commits.rs`). Field 3 says how the
+//! batch would be stored in the layout `delta` (`deltas.rs`), and is absent if it is stored so. A
+//! little-endian CRC-32 ends the value.
 //!
 //! The *other bytes* are the keys and values that were written since the previous batch, such as
 //! heartbeats. So the size records add up to all that was written, apart from the keys below
@@ -49,6 +50,7 @@ use crate::records::facts::BatchFacts;
 use crate::records::keys::{RecordError, SIZE_PREFIX, checked, time_in_key};
 use crate::records::request::WriteCause;
 use crate::records::sizes::commits;
+use crate::records::sizes::deltas::DeltaPosition;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::layout::{AddedFields, LayoutError, STORED_FORMATS};
 use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
@@ -76,6 +78,7 @@ const TIMES_FLAG: u8 = 0x80;
 /// The numbers of the added fields.
 const FACTS_FIELD: i64 = 1;
 const COMMITS_FIELD: i64 = 2;
+const DELTA_FIELD: i64 = 3;
 
 /// The formats whose sizes can be estimates, in their stored order.
 const ESTIMATED_FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
@@ -155,6 +158,9 @@ impl SizeRecord {
             added.add(FACTS_FIELD, self.facts.encode());
         }
         added.add(COMMITS_FIELD, commits::encode(&self.commits, self.time));
+        if let Some(position) = self.delta_position {
+            added.add(DELTA_FIELD, position.encode());
+        }
         added.encode(&mut value);
         value
     }
@@ -189,6 +195,7 @@ impl SizeRecord {
             record_bytes: number("record bytes")?,
             naive_bytes: number("naive bytes")?,
             other_bytes: number("other bytes")?,
+            delta_position: None,
             stored_bytes: 0,
             bookkeeping_bytes: 0,
             formats: ComparedFormats::default(),
@@ -213,6 +220,7 @@ impl SizeRecord {
             .added
             .take(COMMITS_FIELD, |reader| commits::decode(reader, time));
         record.commits = commits.unwrap_or_default();
+        record.delta_position = record.added.take(DELTA_FIELD, DeltaPosition::decode);
         record.set_exact_sizes();
         if record.changed_for_tables > record.changed {
             return Err(invalid(3, "changes", "there are more for tables than in all").into());

@@ -149,7 +149,7 @@ pub struct SizeBucket {
     /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster
     /// record.
     pub bookkeeping_bytes: u64,
-    /// The whole batches in three formats.
+    /// The batches in three formats.
     pub formats: ComparedFormats,
     /// The batch that has `largest_bytes`.
     pub largest: Option<ExplainedBatch>,
@@ -251,16 +251,17 @@ impl SizeReport {
         let mut summary = SizeSummary::new(total, &outages);
         summary.commits = commit_figures(total, &commits);
         let largest = reader.largest.values();
+        let usual_bytes = total.usual_bytes();
         Ok(Self {
             by: buckets.by,
             buckets: buckets
                 .list
                 .iter()
-                .map(|bucket| bucket.figures(&outages, &commits))
+                .map(|bucket| bucket.figures(usual_bytes, &outages, &commits))
                 .collect(),
             summary,
             largest: largest
-                .map(|peak| ExplainedBatch::new(peak, &outages))
+                .map(|peak| ExplainedBatch::new(peak, usual_bytes, &outages))
                 .collect(),
             start: first_time(store, at)?,
             merged: reader.merged,
@@ -326,7 +327,8 @@ fn read_later_commits(
 }
 
 fn commit_figures(sums: &SizeSums, commits: &[CommitWindow]) -> Option<CommitFigures> {
-    CommitFigures::of(commits, sums.first.time, sums.last.time).filter(|_| sums.batches > 0)
+    CommitFigures::of(commits, sums.batches, sums.first.time, sums.last.time)
+        .filter(|_| sums.batches > 0)
 }
 
 /// A report while it is read.
@@ -475,8 +477,17 @@ impl Buckets {
 }
 
 impl Bucket {
-    fn figures(&self, outages: &[Outage], commits: &[CommitWindow]) -> SizeBucket {
+    /// `usual_bytes` is the usual size of a batch in the whole report.
+    fn figures(
+        &self,
+        usual_bytes: u64,
+        outages: &[Outage],
+        commits: &[CommitWindow],
+    ) -> SizeBucket {
         let sums = &self.sums;
+        // A batch can stand out among its neighbours in a cluster that grows later, and all batches
+        // of a short bucket can stand out in the report.
+        let usual_bytes = usual_bytes.min(sums.usual_bytes());
         SizeBucket {
             from: self.from,
             to: self.to,
@@ -491,7 +502,7 @@ impl Bucket {
             largest: sums
                 .peaks
                 .as_ref()
-                .map(|peaks| ExplainedBatch::new(&peaks.largest, outages)),
+                .map(|peaks| ExplainedBatch::new(&peaks.largest, usual_bytes, outages)),
             commits: commit_figures(sums, commits),
         }
     }

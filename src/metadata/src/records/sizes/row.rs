@@ -15,6 +15,7 @@ use crate::records::facts::BatchFacts;
 use crate::records::keys::{BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, SIZE_KEY_BYTES};
 use crate::records::request::{BatchWrite, RecordKind, WriteCause};
 use crate::records::sizes::commits::CommitWindow;
+use crate::records::sizes::deltas::DeltaPosition;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::layout::AddedFields;
 
@@ -59,13 +60,16 @@ pub struct SizeRecord {
     pub bookkeeping_bytes: u64,
     /// Size of the whole batch in the naive format, bytes.
     pub naive_bytes: u64,
-    /// The whole batch in three formats. It has times only if a sample was stored with this size
-    /// record.
+    /// The batch in three formats. It has times only if a sample was stored with this size record.
     pub formats: ComparedFormats,
     /// The part of `bookkeeping_bytes` that is not the batch's key, this size record, or the
-    /// heartbeat of its transaction.
-    #[serde(skip)]
+    /// heartbeat of its transaction. It can have been written at any time since the previous
+    /// batch.
+    #[serde(default)]
     pub(super) other_bytes: u64,
+    /// How the batch would be stored in the layout `delta`, if that differs from how it is stored.
+    #[serde(skip)]
+    pub(super) delta_position: Option<DeltaPosition>,
     /// What is unusual about the batch.
     #[serde(skip)]
     pub(super) facts: BatchFacts,
@@ -108,6 +112,7 @@ impl SizeRecord {
             naive_bytes,
             formats: ComparedFormats::default(),
             other_bytes: 0,
+            delta_position: None,
             facts: BatchFacts::default(),
             commits: Vec::new(),
             added: AddedFields::default(),
@@ -177,6 +182,17 @@ impl SizeRecord {
         self.set_totals(self.encoded_len());
     }
 
+    /// Says how the batch would be stored in the layout `delta`, although it is stored otherwise.
+    pub fn set_delta_position(&mut self, position: DeltaPosition) {
+        self.delta_position = Some(position);
+        self.set_formats(self.formats);
+    }
+
+    /// The position of [`set_delta_position`](Self::set_delta_position).
+    pub const fn delta_position(&self) -> Option<DeltaPosition> {
+        self.delta_position
+    }
+
     /// Whether the batch was stored as a delta.
     pub fn is_delta(&self) -> bool {
         self.format == DELTA_FORMAT
@@ -185,6 +201,18 @@ impl SizeRecord {
     /// Whether the batch prolonged leases.
     pub fn is_renewal(&self) -> bool {
         self.cause.starts_with("renewal")
+    }
+
+    /// Whether this is one of the reasons for the write.
+    pub(super) fn has_cause(&self, name: &str) -> bool {
+        self.cause.split('+').any(|cause| cause == name)
+    }
+
+    /// Whether the batch changes no lease other than by removing it.
+    pub(super) fn only_removes(&self) -> bool {
+        !["grant", "publish", "deny"]
+            .iter()
+            .any(|name| self.has_cause(name))
     }
 
     /// The format of a whole batch; `None` for a delta.
@@ -205,6 +233,24 @@ impl SizeRecord {
             self.set_exact_size(format, bytes);
         }
         self.set_exact_size(Format::Naive, self.naive_bytes);
+        self.set_sizes_with_deltas();
+    }
+
+    fn set_sizes_with_deltas(&mut self) {
+        let (delta_bytes, is_snapshot) = match self.delta_position {
+            Some(position) => (position.delta_bytes, position.delta_bytes.is_none()),
+            None => (
+                self.is_delta().then_some(self.record_bytes),
+                self.is_snapshot,
+            ),
+        };
+        for (format, figures) in self.formats.iter_mut() {
+            let snapshot = figures.bytes.filter(|_| is_snapshot);
+            let snapshot = snapshot.map(|bytes| bytes.saturating_add(header_size(format) as u64));
+            figures.bytes_with_deltas = delta_bytes.or(snapshot);
+            figures.is_estimate_with_deltas = figures.bytes_with_deltas.is_some()
+                && (self.delta_position.is_some() || (is_snapshot && figures.is_estimate));
+        }
     }
 
     fn set_exact_size(&mut self, format: Format, bytes: u64) {

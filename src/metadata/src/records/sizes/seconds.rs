@@ -11,6 +11,11 @@ use crate::records::sizes::layout::{put_time, read_time};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// The bytes that were written between two batches have no time, so they count for the second of
+/// the later batch. After a longer pause than this they count for no second, because they can be
+/// the heartbeats of hours.
+pub(super) const MAX_COUNTED_PAUSE: Duration = Duration::from_secs(5);
+
 /// The second of the clock in which the most bytes were stored. Of several, it is the first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -19,7 +24,8 @@ pub struct BusiestSecond {
     #[serde(with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
     pub time: ClusterTime,
-    /// The sum of `stored_bytes` of its batches.
+    /// The sum of `stored_bytes` of its batches. It leaves out the `other_bytes` of the first
+    /// batch of the range, and of a batch that follows a pause of more than 5 s.
     pub stored_bytes: u64,
     /// Whether a busier second is possible, among size records that an earlier release has merged.
     pub is_lower_bound: bool,
@@ -53,8 +59,15 @@ impl Seconds {
         }
     }
 
-    pub(super) fn append(&mut self, later: &Self) {
+    /// Adds later batches, and the `bytes_between` that count for the first of them.
+    pub(super) fn append(&mut self, later: &Self, bytes_between: u64) {
         let mut later = *later;
+        let start = later.first.start;
+        for second in [&mut later.first, &mut later.last] {
+            if second.start == start {
+                second.stored_bytes = second.stored_bytes.saturating_add(bytes_between);
+            }
+        }
         if self.last.start == later.first.start {
             let bytes = self.last.stored_bytes;
             let joined = Second {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +57,7 @@ pub struct SizeSummary {
     pub bookkeeping_bytes: u64,
     /// Size of all batches in the naive format, bytes.
     pub naive_bytes: u64,
-    /// The whole batches in three formats.
+    /// The batches in three formats.
     pub formats: ComparedFormats,
     /// Average size of the record of a renewal, bytes.
     pub mean_renewal_bytes: Option<f64>,
@@ -88,6 +89,8 @@ pub struct SizeSummary {
     pub batches_per_day: Option<f64>,
     /// Size of all that is stored in a day, bytes.
     pub stored_bytes_per_day: Option<f64>,
+    /// The part of `stored_bytes_per_day` that is bookkeeping.
+    pub bookkeeping_bytes_per_day: Option<f64>,
     /// Size of a day's batches in the naive format, bytes.
     pub naive_bytes_per_day: Option<f64>,
     /// `stored_bytes`, by what they were written for.
@@ -121,8 +124,8 @@ pub struct BytesByPurpose {
 pub struct RangeEnd {
     /// Number of leases.
     pub leases: u64,
-    /// Size of a lease in the first or the last whole batch of the range, bytes. Null if the range
-    /// has only deltas.
+    /// Size of a lease in a whole batch of the stored format, bytes. If the range has deltas, it
+    /// is an estimate, and null unless the range has snapshots that all have one format.
     pub bytes_per_lease: Option<f64>,
     /// Size of a lease in the naive format, bytes.
     pub naive_bytes_per_lease: Option<f64>,
@@ -151,11 +154,19 @@ impl SizeSummary {
         let running = sums.running;
         let period = Some(running.time).filter(|period| *period >= MIN_RATE_PERIOD);
         let per_day = |total: u64| Some(divide(total, period?.millis())? * MS_PER_DAY);
-        let end = |values: EndValues, [leases, bytes]: [u64; 2]| RangeEnd {
+        let end = |values: EndValues, whole| RangeEnd {
             leases: values.leases,
-            bytes_per_lease: divide(bytes, leases),
+            bytes_per_lease: bytes_per_lease(sums, values, whole),
             naive_bytes_per_lease: divide(values.naive_bytes, values.leases),
         };
+        let mut formats = sums.formats();
+        for (format, figures) in formats.iter_mut() {
+            let bytes = running.formats[format];
+            let whole = sums.formats[format].with_unknown(bytes.whole, sums.naive_bytes);
+            figures.bytes_per_day = whole.and_then(per_day);
+            figures.bytes_per_day_with_deltas =
+                figures.bytes_with_deltas.and(per_day(bytes.with_deltas));
+        }
         let [renewals, snapshots, holder_changes, tables] = sums.purposes;
         Self {
             rows: sums.batches,
@@ -166,7 +177,7 @@ impl SizeSummary {
             stored_bytes,
             record_bytes: sums.record_bytes(),
             stored_as: stored_forms(sums),
-            formats: sums.formats(),
+            formats,
             snapshots: sums.whole.count,
             snapshot_bytes: sums.whole.bytes,
             deltas: sums.batches.saturating_sub(sums.whole.count),
@@ -175,7 +186,11 @@ impl SizeSummary {
             naive_bytes: sums.naive_bytes,
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
             mean_stored_bytes: divide(stored_bytes, sums.batches),
-            largest: Some(ExplainedBatch::new(&peaks.largest, outages)),
+            largest: Some(ExplainedBatch::new(
+                &peaks.largest,
+                sums.usual_bytes(),
+                outages,
+            )),
             median_bytes: size_at(50),
             p99_bytes: size_at(99).filter(|_| sums.batches >= MIN_SAMPLES_FOR_P99 as u64),
             percentiles_are_estimates: peaks.sizes.is_estimate,
@@ -185,6 +200,7 @@ impl SizeSummary {
             rate_period: period,
             batches_per_day: per_day(running.batches),
             stored_bytes_per_day: per_day(running.stored_bytes),
+            bookkeeping_bytes_per_day: per_day(running.bookkeeping_bytes),
             naive_bytes_per_day: per_day(running.naive_bytes),
             bytes_by_purpose: BytesByPurpose {
                 renewals,
@@ -197,6 +213,20 @@ impl SizeSummary {
             last: Some(end(sums.last, sums.whole.last)),
         }
     }
+}
+
+/// The size of a lease at one end of a range, in a whole batch of the stored format. `whole` has
+/// the leases and the bytes of the whole batch that is nearest to that end.
+fn bytes_per_lease(sums: &SizeSums, end: EndValues, whole: [u64; 2]) -> Option<f64> {
+    if sums.whole.count == sums.batches {
+        let [leases, bytes] = whole;
+        return divide(bytes, leases);
+    }
+    // Among deltas, the nearest snapshot can be days away.
+    let mut formats = sums.formats.iter();
+    let (format, _) = formats.find(|(_, total)| total.stored_whole == sums.whole.count.max(1))?;
+    let bytes = Some(end.formats[format].whole).filter(|bytes| *bytes > 0)?;
+    divide(bytes.saturating_add(header_size(format) as u64), end.leases)
 }
 
 fn stored_forms(sums: &SizeSums) -> Vec<String> {

@@ -8,9 +8,10 @@ use std::time::Duration;
 use leasehold_format::model::time::ClusterTime;
 
 use crate::records::sizes::by_format::ByFormat;
-use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums};
+use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums, LayoutBytes};
 use crate::records::sizes::peaks::Peaks;
 use crate::records::sizes::row::SizeRecord;
+use crate::records::sizes::seconds::MAX_COUNTED_PAUSE;
 
 /// Sums, peaks, the first and last values, and the measured times of successive size records. The
 /// result is the same in whichever portions the size records are added. The sums saturate at
@@ -40,7 +41,7 @@ pub struct SizeSums {
     /// Bytes of the encoded batches by the purpose of their write, in this order: renewals,
     /// snapshots, changes of holders, and new or dropped tables.
     pub(super) purposes: [u64; 4],
-    /// The whole batches in each format.
+    /// The batches in each format.
     pub(super) formats: ByFormat<FormatSums>,
     /// `None` if there are no batches.
     pub(super) peaks: Option<Peaks>,
@@ -52,7 +53,10 @@ pub(super) struct EndValues {
     pub time: ClusterTime,
     pub leases: u64,
     pub stored_bytes: u64,
+    pub bookkeeping_bytes: u64,
+    pub other_bytes: u64,
     pub naive_bytes: u64,
+    pub formats: ByFormat<LayoutBytes>,
 }
 
 /// The sums from which the rates per day are calculated.
@@ -65,7 +69,9 @@ pub(super) struct RunningSums {
     pub time: Duration,
     pub batches: u64,
     pub stored_bytes: u64,
+    pub bookkeeping_bytes: u64,
     pub naive_bytes: u64,
+    pub formats: ByFormat<LayoutBytes>,
 }
 
 impl RunningSums {
@@ -73,7 +79,11 @@ impl RunningSums {
         self.time = self.time.saturating_add(later.time);
         add(&mut self.batches, later.batches);
         add(&mut self.stored_bytes, later.stored_bytes);
+        add(&mut self.bookkeeping_bytes, later.bookkeeping_bytes);
         add(&mut self.naive_bytes, later.naive_bytes);
+        for (format, bytes) in self.formats.iter_mut() {
+            bytes.append(later.formats[format]);
+        }
     }
 }
 
@@ -119,7 +129,10 @@ impl From<&SizeRecord> for SizeSums {
             time: size_record.time,
             leases: size_record.leases,
             stored_bytes: size_record.stored_bytes,
+            bookkeeping_bytes: size_record.bookkeeping_bytes,
+            other_bytes: size_record.other_bytes,
             naive_bytes: size_record.naive_bytes,
+            formats: ByFormat::from_fn(|format| LayoutBytes::of(size_record.formats[format])),
         };
         let whole =
             (!size_record.is_delta()).then_some([size_record.leases, size_record.record_bytes]);
@@ -196,6 +209,8 @@ impl SizeSums {
     /// Adds the sums of size records that are later than all those in `self`.
     pub fn append(&mut self, later: &Self) {
         self.is_incomplete |= later.is_incomplete;
+        let is_soon = later.first.time - self.last.time <= MAX_COUNTED_PAUSE;
+        let bytes_between = if is_soon { later.first.other_bytes } else { 0 };
         if self.batches == 0 {
             self.first = later.first;
             self.first_is_startup = later.first_is_startup;
@@ -204,7 +219,9 @@ impl SizeSums {
                 time: later.first.time - self.last.time,
                 batches: 1,
                 stored_bytes: later.first.stored_bytes,
+                bookkeeping_bytes: later.first.bookkeeping_bytes,
                 naive_bytes: later.first.naive_bytes,
+                formats: later.first.formats,
             });
         }
         self.running.append(&later.running);
@@ -233,7 +250,7 @@ impl SizeSums {
             sums.append(&later.formats[format]);
         }
         match (&mut self.peaks, &later.peaks) {
-            (Some(peaks), Some(later)) => peaks.append(later),
+            (Some(peaks), Some(later)) => peaks.append(later, bytes_between),
             (None, later) => self.peaks.clone_from(later),
             (Some(_), None) => {}
         }
@@ -252,6 +269,17 @@ impl SizeSums {
     /// Size of all keys and values, bytes.
     pub(super) const fn stored_bytes(&self) -> u64 {
         self.record_bytes().saturating_add(self.bookkeeping_bytes)
+    }
+
+    /// The size up to which a batch needs no explanation: the median, plus the 1 % by which an
+    /// estimate of it can be off.
+    pub(super) fn usual_bytes(&self) -> u64 {
+        let Some(Peaks { sizes, .. }) = &self.peaks else {
+            return 0;
+        };
+        let median = sizes.percentile(50).unwrap_or(0);
+        let error = if sizes.is_estimate { median / 100 } else { 0 };
+        median.saturating_add(error)
     }
 
     pub(super) fn formats(&self) -> ComparedFormats {

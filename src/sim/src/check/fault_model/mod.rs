@@ -40,6 +40,7 @@ use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::timings::Timings;
@@ -200,6 +201,12 @@ impl FaultModel {
         };
         faults.works_with(self.active)
             && cluster.member_states().of(&node.name) == MemberState::Member
+    }
+
+    /// Whether the node with this name is stopping as planned, has stopped so, or was removed.
+    pub(crate) fn is_leaving(&self, cluster: &Cluster, name: &NodeName) -> bool {
+        let mut nodes = cluster.nodes().iter().zip(&self.faults.nodes);
+        nodes.any(|(node, faults)| node.name == *name && faults.is_leaving)
     }
 
     fn is_driver_disturbed(&self) -> bool {

@@ -4,10 +4,11 @@ use std::io::{self, Write};
 
 use leasehold_format::model::time::DurationExt;
 
+use crate::marks::estimate_mark;
 use crate::output::{Table, count, decimal, table, wrapped_text};
 use crate::query::sizes::baseline::run::Figures;
 use crate::query::sizes::baseline::{Comparison, Totals, describe_period, elapsed_text};
-use crate::query::sizes::peaks::{estimate_mark, size};
+use crate::query::sizes::peaks::size;
 
 /// A figure of one run, as it is compared and shown.
 struct Cell {
