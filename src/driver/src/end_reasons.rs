@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::Incarnation;
+use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::facts::EndReason;
@@ -17,17 +18,14 @@ use crate::roster::{Roster, is_candidate};
 #[derive(Debug, Default)]
 pub(crate) struct EndReasons {
     /// Why this driver has denied leases. The lease itself does not say who has asked for that.
-    denied: GroupMap<EndReason>,
+    denied: GroupMap<(LeaseId, EndReason)>,
 }
 
 impl EndReasons {
     /// Remembers the reasons for the leases that a batch denies.
     pub(crate) fn add_denials(&mut self, plan: &RenewalPlan) {
-        for group in &plan.stopped {
-            self.denied.insert(*group, EndReason::Released);
-        }
-        for group in &plan.moved {
-            self.denied.insert(*group, EndReason::Balancing);
+        for &(lease, reason) in &plan.denials {
+            self.denied.insert(lease.group, (lease, reason));
         }
     }
 
@@ -53,9 +51,10 @@ impl EndReasons {
                 Some(replicas) if !is_candidate(name, replicas, &roster.topology) => {
                     EndReason::ReplicaMoved
                 }
-                Some(_) => *denial
-                    .filter(|_| !row.is_prolongable())
-                    .unwrap_or(&EndReason::Unknown),
+                Some(_) => match denial {
+                    Some(&(lease, reason)) if lease == row.id() && !row.is_prolongable() => reason,
+                    _ => EndReason::Unknown,
+                },
             }
         }
     }

@@ -41,13 +41,13 @@ use std::borrow::Cow;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
-use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
+use leasehold_format::model::lease::{GrantDecision, LeaseGranted, LeaseId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::facts::TableChanges;
+use leasehold_metadata::records::facts::{EndReason, TableChanges};
 use leasehold_metadata::records::request::WriteCause;
 
 use crate::leases::LeaseTable;
@@ -109,8 +109,8 @@ pub(crate) struct RenewalPlan {
     /// The groups whose lease this batch denies on a request of the holder or of an operator, in
     /// ascending order.
     pub stopped: Vec<GroupId>,
-    /// The groups whose lease this batch denies because the driver moves it.
-    pub moved: Vec<GroupId>,
+    /// All leases that this batch denies, each with the reason for its size record.
+    pub denials: Vec<(LeaseId, EndReason)>,
     /// How many leases each node has with the grants planned so far. `None` until the first grant
     /// needs these numbers, because counting them is costly.
     shares: Option<Shares>,
@@ -133,6 +133,11 @@ pub(crate) struct RenewalPlan {
 }
 
 impl RenewalPlan {
+    fn count_denial(&mut self, lease: LeaseId, moves: &Moves) {
+        self.cause.denied += 1;
+        self.denials.push((lease, moves.reason_for_denial(lease)));
+    }
+
     fn count_first_lease(&mut self, group: GroupId) {
         self.cause.for_tables += 1;
         self.tables.created.insert(group.into());
@@ -599,8 +604,7 @@ impl<'a> RenewalPlanner<'a> {
                 && self.has_room(plan)
                 && self.draft.deny(row, Some(successor.name.clone()))
             {
-                plan.cause.denied += 1;
-                plan.moved.push(lease.group);
+                plan.count_denial(lease, self.moves);
             }
         }
     }
@@ -623,7 +627,7 @@ impl<'a> RenewalPlanner<'a> {
                 && self.has_room(plan)
                 && self.draft.deny(row, stop.candidate.clone())
             {
-                plan.cause.denied += 1;
+                plan.count_denial(row.id(), self.moves);
                 plan.stopped.push(*group);
             }
         }

@@ -13,13 +13,15 @@ pub(crate) mod balance;
 mod handover;
 mod shares;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::lease::StopProlongation;
+use leasehold_format::model::lease::{LeaseId, StopProlongation};
 use leasehold_format::model::time::LocalTime;
 use leasehold_metadata::catalog::settings::BalancePolicy;
+use leasehold_metadata::records::facts::EndReason;
 
 use crate::leases::LeaseTable;
 use crate::messages::DriverEvent;
@@ -44,6 +46,8 @@ pub(crate) struct Moves {
     /// The requests to stop renewing a lease, from its holder or from an operator. The next batch
     /// denies these leases.
     pub stops: GroupMap<StopProlongation>,
+    /// Why the driver has begun to move these leases. It only serves to explain large batches.
+    reasons: BTreeMap<LeaseId, EndReason>,
     pub by_load: Balancer,
     pub by_share: ShareBalancer,
     /// No lease moves for balance before this time, because the store was recently slow. Drains
@@ -54,6 +58,11 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
+    /// Why a lease is denied: because the driver moves it, or else on a request.
+    pub(crate) fn reason_for_denial(&self, lease: LeaseId) -> EndReason {
+        *self.reasons.get(&lease).unwrap_or(&EndReason::Released)
+    }
+
     /// Notes how long a request to the store has taken, from `sent_at` until now. If that is too
     /// long, balancing pauses for a lease interval.
     pub(crate) fn record_store_call(&mut self, sent_at: LocalTime, step: &Step<'_>) {
@@ -66,6 +75,20 @@ impl Moves {
             }
             self.balancing_paused_until = step.now + step.timings.lease_interval;
         }
+    }
+
+    /// Notes why a move begins, because a drain can be cancelled before its leases are denied.
+    fn note_reason(&mut self, lease: LeaseId, leases: &LeaseTable, roster: &Roster) {
+        let batch = leases.batch();
+        let holder = batch
+            .get(lease.group)
+            .map(|row| batch.dictionary().node(row.holder()).1);
+        let reason = if holder.is_some_and(|name| roster.draining.contains(name)) {
+            EndReason::Draining
+        } else {
+            EndReason::Balancing
+        };
+        self.reasons.insert(lease, reason);
     }
 
     /// Chooses a successor for each lease that is left to expire, begins new moves for drains and
@@ -84,6 +107,9 @@ impl Moves {
     ) {
         let (now, timings, rules) = (step.now, step.timings, step.rules);
         self.remove_obsolete(now, leases, roster);
+        if !self.handovers.has_moves() && self.stops.is_empty() {
+            self.reasons.clear();
+        }
         if self.report_at.take_if(|at| now >= *at).is_some()
             && now < self.balancing_paused_until
             && step.balance.by != BalancePolicy::Off
@@ -115,6 +141,7 @@ impl Moves {
             step.emit(DriverEvent::Rebalancing(moves.len()));
         }
         for (lease, successor) in moves {
+            self.note_reason(lease, leases, roster);
             if rules.hands_over_leases {
                 // The successor gets as much time to catch up as a silent node gets before it
                 // counts as unreachable.

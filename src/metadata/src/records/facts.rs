@@ -74,7 +74,7 @@ pub enum EndReason {
     Stopping = 3,
     /// The holder is being drained.
     Draining = 4,
-    /// The clock of the holder is wrong.
+    /// The clock of the holder is wrong, or slow messages make it seem so.
     WrongClock = 5,
     /// The holder is up, but does not serve.
     Stalled = 6,

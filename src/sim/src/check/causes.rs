@@ -18,6 +18,7 @@ use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::facts::{EndReason, Ending};
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_metadata::records::sizes::{Event, EventKind};
+use leasehold_scenario::Scenario;
 
 use crate::check::fault_model::FaultModel;
 use crate::check::stored::is_exhaustive;
@@ -53,9 +54,9 @@ impl CauseCheck {
         }
     }
 
-    /// A driver can learn of a new table only after the store has lost the leases that another one
-    /// has given to it. The next leases are then the first ones again. See the scenario
-    /// `restore-undoes-table`.
+    /// If a restore or a crash of the store loses the first leases of a table, its next leases can
+    /// be the first ones again. See the scenarios `restore-undoes-table` and
+    /// `crash-loses-first-leases`.
     pub(crate) fn on_writes_lost(&mut self) {
         self.served_groups = GroupSet::default();
     }
@@ -191,7 +192,11 @@ impl CauseCheck {
                 self.drained_nodes.contains(node),
                 "the node has not been drained",
             ),
-            EndReason::WrongClock | EndReason::Stalled => (is_disturbed, "there has been no fault"),
+            EndReason::WrongClock => (
+                is_disturbed || may_clocks_seem_wrong(cluster.first_scenario()),
+                "the clocks are right, and the network is fast",
+            ),
+            EndReason::Stalled => (is_disturbed, "there has been no fault"),
             EndReason::Released => (self.has_released_leases, "no lease has been given up"),
             EndReason::Balancing => (
                 cluster.scenario().balance.by != BalancePolicy::Off,
@@ -202,6 +207,15 @@ impl CauseCheck {
         };
         (!is_true).then(|| truth.to_owned())
     }
+}
+
+/// Whether a driver can doubt a clock without any fault. It sees clocks only through messages, so
+/// it can't tell their delay from an offset. See the scenario
+/// `slow-network-makes-clocks-seem-wrong`.
+fn may_clocks_seem_wrong(scenario: &Scenario) -> bool {
+    let clocks = &scenario.clocks;
+    clocks.drift_ppm > 0
+        || clocks.max_offset + scenario.network.max_delay > scenario.timings.max_skew
 }
 
 /// The number of accepted leases that expire before the last accepted one.

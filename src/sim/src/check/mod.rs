@@ -581,6 +581,7 @@ impl Observer for Checker {
 
     fn on_truncated(&mut self, cluster: &Cluster, kept: Revision) {
         self.batch_log.truncate(kept);
+        self.causes.on_writes_lost();
         self.history.truncate(kept);
         self.outage_log.truncate(cluster.now(), kept);
     }

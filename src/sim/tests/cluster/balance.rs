@@ -2,16 +2,21 @@
 //! when it is turned off or the store is slow.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::settings::BalancePolicy;
+use leasehold_metadata::records::facts::EndReason;
+use leasehold_metadata::records::sizes;
+use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
-use leasehold_sim::Observer;
 use leasehold_sim::campaign::RunResult;
 use leasehold_sim::cluster::Cluster;
+use leasehold_sim::{Observer, Simulation};
 use leasehold_sketch::statistics::KeySnapshot;
 
 use crate::recorded_run::run_with;
@@ -110,4 +115,27 @@ fn no_lease_moves_while_the_store_is_slow() {
             .insert(0, "slow-store delay 400ms for 1h at 5s".parse().unwrap());
     });
     assert_eq!(result.measures.moved_leases, 0);
+}
+
+#[test]
+fn moves_are_explained_by_their_first_reason() {
+    let scenario = "cluster = { tables = 4 }\nbalance = { by = 'off' }\noperation = [
+        { at = '20s', do = 'drain-node', node = 'node2' },
+        { at = '21s', do = 'resume-node', node = 'node2' }]";
+    let store = Arc::new(MemoryStore::new());
+    let scenario = Scenario::parse(scenario).unwrap();
+    let mut simulation = Simulation::new(scenario, store.clone()).unwrap();
+    simulation
+        .run_for(Duration::from_secs(40), &mut ())
+        .unwrap();
+    let records = sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap();
+    let endings = records
+        .iter()
+        .filter_map(|record| record.facts().ending.as_ref());
+    let reasons: Vec<_> = endings.map(|ending| ending.reason).collect();
+    assert!(reasons.len() > 2, "{reasons:?}");
+    assert!(
+        reasons.iter().all(|reason| *reason == EndReason::Draining),
+        "{reasons:?}"
+    );
 }

@@ -189,7 +189,7 @@ fn because(ending: Option<&Ending>) -> String {
         EndReason::Restarted => format!("{nodes} had restarted"),
         EndReason::Stopping => format!("{nodes} {was} stopping"),
         EndReason::Draining => format!("{nodes} {was} being drained"),
-        EndReason::WrongClock => format!("{nodes} had a wrong clock"),
+        EndReason::WrongClock => format!("{nodes} seemed to have a wrong clock"),
         EndReason::Stalled => format!("{nodes} {was} up but not serving"),
         EndReason::Released => format!("{nodes} {was} giving up leases"),
         EndReason::Balancing => format!("the driver was moving leases off {nodes} for balance"),
