@@ -131,24 +131,53 @@ fn etcd_designs(outputs: &Outputs) -> Table {
         .with_columns(&columns)
 }
 
-/// The totals from the first table that `sizes` prints for the month, and how long the run took.
+/// The totals from the first table that `sizes` prints for the month, each with the bookkeeping.
 fn month(lines: &[String]) -> String {
-    let mut text = "| batches | in 30 days | per day |\n|---|---:|---:|\n".to_owned();
-    let sizes = || lines.iter().skip_while(|line| !line.contains("per day"));
-    // The row `stored` has no cell for the latest batch, and empty cells don't count.
-    for (row, title, column) in [
-        ("naive", "whole, as `naive`", 2),
-        ("compact", "whole, as `compact`", 2),
-        ("columnar", "whole, as `columnar`", 2),
-        ("stored", "as stored: deltas and bookkeeping", 1),
-    ] {
-        let line = sizes().find(|line| line.starts_with(row)).unwrap();
+    // The cells `whole` and `with deltas` of a row. Empty cells don't count.
+    let totals = |row: &str, column: usize| -> Vec<&str> {
+        let mut table = lines.iter().rev();
+        let line = table
+            .find(|line| line.starts_with(&format!("{row}  ")))
+            .unwrap();
         let cells = line.split("  ").filter(|cell| !cell.is_empty());
-        let cells: Vec<_> = cells.skip(column).take(2).map(str::trim).collect();
-        text += &format!("| {title} | {} |\n", cells.join(" | "));
+        cells.skip(column).take(2).map(str::trim).collect()
+    };
+    let bookkeeping = parse_bytes(totals("bookkeeping", 1)[0]);
+    let mut text =
+        "| stored in 30 days | whole batches | with deltas |\n|---|---:|---:|\n".to_owned();
+    for format in ["naive", "compact", "columnar"] {
+        text += &format!("| `{format}` |");
+        for cell in totals(format, 2) {
+            let mark = if cell.starts_with('≈') { "≈ " } else { "" };
+            text += &format!(" {mark}{} |", format_bytes(parse_bytes(cell) + bookkeeping));
+        }
+        text.push('\n');
     }
     let duration = lines
         .iter()
         .find(|line| line.starts_with("The run covered"));
-    format!("{text}\n{}\n", duration.unwrap())
+    format!(
+        "{text}\nEach figure includes {} of bookkeeping. {}\n",
+        format_bytes(bookkeeping),
+        duration.unwrap()
+    )
+}
+
+const UNITS: [(&str, f64); 3] = [("TB", 1e12), ("GB", 1e9), ("MB", 1e6)];
+
+fn parse_bytes(cell: &str) -> f64 {
+    let (number, unit) = cell.trim_start_matches("≈ ").split_once(' ').unwrap();
+    let (_, factor) = UNITS.into_iter().find(|(name, _)| *name == unit).unwrap();
+    number.parse::<f64>().unwrap() * factor
+}
+
+/// Three digits, because a sum of rounded cells has no more.
+fn format_bytes(bytes: f64) -> String {
+    let (unit, factor) = UNITS
+        .into_iter()
+        .find(|(_, factor)| bytes >= *factor)
+        .unwrap();
+    let number = bytes / factor;
+    let decimals = 2 - number.log10() as usize;
+    format!("{number:.decimals$} {unit}")
 }
