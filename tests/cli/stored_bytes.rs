@@ -233,7 +233,7 @@ fn check_details(cluster: &Cluster) {
     let real = cluster.sizes("chosen", "20m");
     let per_day = number(&real, "stored_bytes_per_day");
     let share_of_bookkeeping = number(&real, "bookkeeping_bytes") / number(&real, "stored_bytes");
-    let renewal = number(&cluster.sizes("young", "1m"), "mean_renewal_bytes");
+    let renewal = number(&real, "mean_renewal_bytes");
     let snapshot = number(&real["formats"][cluster.format], "bytes") / number(&real, "rows");
     // After 3 days, each lease of a compact batch takes one more byte.
     let mut later_per_day = per_day;

@@ -291,12 +291,15 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
         let sent_per_stored = cost.sent_bytes_per_day as f64 / cost.bytes_per_day as f64;
         let real = |name: &str, statistic: &str| case["ignite"][name][statistic].as_f64().unwrap();
         let stored = real("stored_bytes_per_batch", "median");
+        // The measured leases were some seconds old. The forecast is for a whole day, in which the
+        // age of each lease grows from two bytes to four.
+        let of_young_leases = cost.bytes_per_renewal - 2 * trial.state.leases.len() as u64;
         for (name, value) in [
             (
                 "mean_ms_between_batches",
                 86_400_000.0 / forecast.batches_per_day,
             ),
-            ("stored_bytes_per_batch", cost.bytes_per_renewal as f64),
+            ("stored_bytes_per_batch", of_young_leases as f64),
             ("sent_bytes_per_batch", sent_per_stored * stored),
         ] {
             let range = 0.9 * real(name, "min")..=1.1 * real(name, "max");
