@@ -214,14 +214,11 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
     let per_day =
         |field| ratio(sum(&batches[1..], field), period_ms?).map(|per_ms| per_ms * 86_400_000.0);
     let end = |batch: &LoggedBatch| {
-        let mut end = json!({
+        json!({
             "leases": batch.leases,
+            "bytes_per_lease": whole_bytes(batch, batches).and_then(|bytes| ratio(bytes, batch.leases)),
             "naive_bytes_per_lease": ratio(batch.naive_bytes, batch.leases),
-        });
-        if deltas.is_empty() {
-            end["bytes_per_lease"] = json!(ratio(batch.record_bytes, batch.leases));
-        }
-        end
+        })
     };
     let forms = ["naive", "compact", "columnar", "delta"].into_iter();
     let stored_as: Vec<_> = forms
@@ -309,6 +306,23 @@ fn percentiles(batches: &[&LoggedBatch]) -> Value {
         (0..sizes.len()).find(is_enough).map(|index| sizes[index])
     };
     json!({ "median_bytes": covering(50), "p99_bytes": covering(99).filter(|_| sizes.len() >= 100) })
+}
+
+/// The size of a batch if it is stored whole, in the format of the whole batches of its range. With
+/// deltas, that needs a single such format. Only the daemon estimates a delta in another format
+/// than `naive`.
+fn whole_bytes(batch: &LoggedBatch, range: &[&LoggedBatch]) -> Option<u64> {
+    let mut forms: Vec<_> = range.iter().map(|batch| form_of(batch)).collect();
+    forms.sort_unstable();
+    forms.dedup();
+    let has_deltas = forms.contains(&"delta");
+    match batch.whole {
+        _ if has_deltas && forms.len() != 2 => None,
+        Some(_) => Some(batch.record_bytes),
+        None => forms
+            .contains(&"naive")
+            .then_some(batch.naive_bytes + header_size(Format::Naive) as u64),
+    }
 }
 
 /// The bytes that these batches would take with snapshots in `naive`. `None` unless all have the
