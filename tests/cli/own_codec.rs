@@ -43,6 +43,29 @@ fn error_of(codec: Codec<'_>) -> String {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the codec waits")]
+fn codec_that_waits_or_uses_a_thread_counts_with_its_elapsed_time() {
+    let pause = std::time::Duration::from_millis(2);
+    let slow = Codec::new(
+        "slow",
+        move |batch| {
+            std::thread::sleep(pause);
+            Ok(encode(Format::Compact, batch)?)
+        },
+        move |bytes| {
+            std::thread::spawn(move || std::thread::sleep(pause))
+                .join()
+                .unwrap();
+            Ok(decode(bytes)?.batch)
+        },
+    );
+    let report = measure(&three_leases(), vec![slow]).unwrap();
+    let measured = report.get("slow").unwrap();
+    assert!(measured.encode.min.min(measured.decode.min) >= pause.as_secs_f64());
+    assert!(report.to_string().contains("elapsed"), "{report}");
+}
+
+#[test]
 fn example_adds_a_row_to_those_of_the_command() {
     let report = example::compare(CSV).unwrap();
     let names: Vec<_> = report.iter().map(|(name, _)| name).collect();

@@ -18,6 +18,7 @@ use leasehold_format::model::row::Row;
 use thiserror::Error;
 
 use crate::rounds::Rounds;
+use crate::stopwatch::Stopwatch;
 use crate::timing::{Budget, MIN_ROUNDS, Measurement, OnProgress, Timing, measure_in_order, task};
 
 /// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that
@@ -38,6 +39,7 @@ fn sample_budget(batch: &LeaseBatch) -> Budget {
         // With less room than the codecs need, their times would include page faults.
         heap_bytes: (2 * size_of::<Row>() * batch.len()).max(128 << 20),
         rounds: None,
+        stopwatch: Stopwatch::Thread,
     }
 }
 
@@ -56,7 +58,8 @@ impl<'a> Codec<'a> {
     ///
     /// `decode` gets the bytes of the first call of `encode`, and must return the same leases, in
     /// any order. Both functions are called many times, and all that they do is measured. They may
-    /// keep buffers between the calls.
+    /// keep buffers between the calls. A call counts with the CPU time of its thread, or with its
+    /// elapsed time if it waits or uses other threads.
     pub fn new(
         name: impl Into<String>,
         encode: impl FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a,
@@ -245,6 +248,15 @@ impl CodecTimes {
     /// other work.
     pub fn sample(batch: &LeaseBatch, codecs: Vec<Codec<'_>>) -> Self {
         Self::measure_within(batch, codecs, sample_budget(batch), &mut |_| {})
+    }
+
+    /// Measures as [`measure`](Self::measure) does, but the codecs may wait or use other threads.
+    pub(crate) fn measure_foreign(batch: &LeaseBatch, codecs: Vec<Codec<'_>>) -> Self {
+        let budget = Budget {
+            stopwatch: Stopwatch::Checked,
+            ..Budget::of(MEASURING_TIME, None)
+        };
+        Self::measure_within(batch, codecs, budget, &mut |_| {})
     }
 
     fn measure_within(

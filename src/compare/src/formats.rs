@@ -80,6 +80,18 @@ pub fn compared_codecs(batch: &LeaseBatch) -> Vec<Codec<'static>> {
         .into()
 }
 
+/// The codecs of all variants, and those with each [`LeaseList`].
+pub fn all_codecs(batch: &LeaseBatch) -> Vec<Codec<'_>> {
+    let mut codecs = Vec::new();
+    for variant in FormatVariant::all() {
+        codecs.push(variant.codec(batch));
+    }
+    for list in LeaseList::ALL {
+        codecs.extend(list.codecs(&Format::COMPARED, batch));
+    }
+    codecs
+}
+
 fn plain_codec(format: Format, batch: &LeaseBatch) -> Codec<'static> {
     // Choosing the variant of `compact` and counting the gaps are not part of the measured time.
     let variant = format.variant_for(batch);

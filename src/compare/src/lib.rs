@@ -30,6 +30,7 @@ pub mod report;
 pub mod rounds;
 pub mod sketches;
 pub mod steps;
+mod stopwatch;
 pub mod subject;
 pub mod table;
 pub mod timing;

@@ -70,6 +70,7 @@ impl Overview {
         if Format::Compact.variant_for(batch) == Format::CompactV2 {
             notes.push(COMPACT_V2_NOTE.to_owned());
         }
+        notes.extend(times.rounds.waits_note().map(str::to_owned));
         let mut facts = subject.facts();
         if let Some(compact) = times.get(Format::Compact.name()) {
             let saving = against_naive(compact.bytes as u64, naive_bytes as u64);

@@ -33,7 +33,7 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
         }
         all.push(codec);
     }
-    let times = CodecTimes::measure(subject.batch(), all, None, &mut |_| ());
+    let times = CodecTimes::measure_foreign(subject.batch(), all);
     for codec in times.results.iter().skip(built_in) {
         if let Err(kind) = &codec.result {
             return Err(CodecError {

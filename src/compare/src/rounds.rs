@@ -13,15 +13,18 @@ use crate::page_faults;
 
 /// We look for other load only if all rounds together took at least this long. In a shorter
 /// measurement, the few interruptions that even a quiet machine has would look like load.
-const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
+pub(crate) const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
 
-/// The machine counts as busy if the measuring thread ran for less than this share of the time. The
-/// measured functions never block, so on a quiet machine it runs nearly all the time.
+/// The machine counts as busy if the measuring thread ran for less than this share of the time in
+/// which it could have run.
 const MIN_CPU_SHARE: f64 = 0.95;
 
 /// The machine counts as busy if the median round took more than this multiple of the fastest
 /// round. On a quiet machine, the ratio is at most about 1.2.
 const MAX_SLOWDOWN: f64 = 1.5;
+
+/// A report mentions the waits of the tasks if they take more than this share of the time.
+const MIN_WAITING_SHARE: f64 = 0.01;
 
 /// A round counts as affected by page faults if it has more than one in this time. A page fault
 /// takes about a microsecond, so rarer ones hardly change the result.
@@ -31,6 +34,9 @@ const PAGE_FAULT_WARNING: &str = "\
 these times include page faults, because the allocator returns large
 buffers to the system. That slows large formats most, so the ratios of the times
 can be far off. The sizes are exact.";
+
+const WAITS_NOTE: &str = "A call that may have waited or used other threads counts with its elapsed \
+    time, which includes the time in which other programs have run.";
 
 /// How many rounds a measurement had, and whether anything has distorted its times.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -43,6 +49,11 @@ pub struct Rounds {
     pub interference: Option<Interference>,
     /// Whether the times include page faults.
     pub has_page_faults: bool,
+    /// The fastest time of the fixed work in each round, which shows the speed of the processor.
+    pub fixed_work: Duration,
+    /// Whether the times include a notable share in which the measuring thread was not running,
+    /// because a task may have waited or used other threads.
+    pub has_waits: bool,
 }
 
 /// A sign that other load on the machine has distorted the times.
@@ -63,11 +74,14 @@ pub enum Interference {
 }
 
 /// The time of one round.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct RoundTime {
     pub elapsed: Duration,
     /// The CPU time of the measuring thread. `None` if the system does not report it.
     pub cpu: Option<Duration>,
+    /// The time for which the tasks have waited, by their own choice.
+    pub waited: Duration,
+    pub fixed_work: Duration,
     /// The page faults of the measuring thread. `None` if the system does not count them.
     pub page_faults: Option<u64>,
 }
@@ -97,6 +111,11 @@ impl Rounds {
         ))
     }
 
+    /// Says that some times are elapsed times. `None` if they hardly differ from CPU times.
+    pub fn waits_note(self) -> Option<&'static str> {
+        self.has_waits.then_some(WAITS_NOTE)
+    }
+
     /// Says that the times include page faults. `None` if they don't.
     pub fn page_fault_warning(self) -> Option<&'static str> {
         self.has_page_faults.then_some(PAGE_FAULT_WARNING)
@@ -108,7 +127,11 @@ impl Rounds {
     pub(crate) fn of(rounds: &[RoundTime], largest_buffer_bytes: usize) -> Self {
         let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
         let is_judged = total >= MIN_JUDGED_TIME;
+        let waited: Duration = rounds.iter().map(|round| round.waited).sum();
+        let fixed_work = rounds.iter().map(|round| round.fixed_work).min();
         Self {
+            fixed_work: fixed_work.unwrap_or_default(),
+            has_waits: waited > total.mul_f64(MIN_WAITING_SHARE),
             count: rounds.len(),
             is_judged,
             interference: find_interference(rounds).filter(|_| is_judged),
@@ -135,7 +158,8 @@ fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
     let mut elapsed: Vec<_> = rounds.iter().map(|round| round.elapsed).collect();
     let total: Duration = elapsed.iter().sum();
     let cpu: Option<Duration> = rounds.iter().map(|round| round.cpu).sum();
-    if let Some(cpu_share) = cpu.map(|cpu| cpu.div_duration_f64(total))
+    let waited: Duration = rounds.iter().map(|round| round.waited).sum();
+    if let Some(cpu_share) = cpu.map(|cpu| cpu.div_duration_f64(total.saturating_sub(waited)))
         && cpu_share < MIN_CPU_SHARE
     {
         return Some(Interference::Preempted { cpu_share });
@@ -155,6 +179,7 @@ mod tests {
             elapsed: Duration::from_millis(elapsed_ms),
             cpu: cpu_ms.map(Duration::from_millis),
             page_faults: Some(0),
+            ..RoundTime::default()
         };
         vec![round; count]
     }
@@ -177,6 +202,16 @@ mod tests {
             find_interference(&rounds(100, 20, Some(10))),
             Some(expected)
         );
+    }
+
+    #[test]
+    fn task_that_waits_is_no_sign_of_load() {
+        let round = RoundTime {
+            waited: Duration::from_millis(10),
+            ..rounds(1, 20, Some(10))[0]
+        };
+        let judged = Rounds::of(&[round; 100], 0);
+        assert_eq!((judged.was_busy(), judged.has_waits), (Some(false), true));
     }
 
     #[test]
@@ -206,7 +241,7 @@ mod tests {
                 count: 5,
                 is_judged: true,
                 interference: Some(interference),
-                has_page_faults: false,
+                ..Rounds::default()
             };
             let warning = format!("warning: {}", rounds.busy_warning().unwrap());
             assert!(warning.contains(figure), "{warning}");

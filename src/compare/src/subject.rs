@@ -14,6 +14,7 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, DecodeError, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::lease::LeaseRef;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_metadata::counted::{count, counted};
@@ -274,6 +275,19 @@ impl Subject {
         &self.batch
     }
 
+    /// Identifies the leases, whatever their order, their origin and their encoding. Saved
+    /// baselines have this checksum, so it must stay the same in all releases.
+    #[doc(hidden)]
+    pub fn checksum(&self) -> String {
+        let sum = self
+            .batch
+            .leases()
+            .map(lease_checksum)
+            .map(u64::from)
+            .sum::<u64>();
+        format!("{sum:x}")
+    }
+
     /// Replaces the first line of a report.
     #[doc(hidden)]
     pub fn with_description(self, description: String) -> Self {
@@ -417,4 +431,33 @@ impl Subject {
         facts.extend(self.listing_notes());
         facts
     }
+}
+
+fn lease_checksum(lease: LeaseRef<'_>) -> u32 {
+    let LeaseRef {
+        group,
+        holder_name,
+        holder_id,
+        start,
+        expiration,
+        accepted,
+        prolongable,
+        proposed_candidate,
+    } = lease;
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(group.to_string().as_bytes());
+    let (high, low) = holder_id.halves();
+    hasher.update(&high.to_le_bytes());
+    hasher.update(&low.to_le_bytes());
+    for time in [start, expiration] {
+        hasher.update(&time.physical().to_le_bytes());
+        hasher.update(&time.logical().to_le_bytes());
+    }
+    hasher.update(&[accepted, prolongable, proposed_candidate.is_some()].map(u8::from));
+    for name in [holder_name, proposed_candidate.unwrap_or_default()] {
+        hasher.update(name.as_bytes());
+        // UTF-8 never has this byte, so it ends the name.
+        hasher.update(&[0xff]);
+    }
+    hasher.finalize()
 }

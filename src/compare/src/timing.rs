@@ -2,10 +2,11 @@
 //!
 //! Each function to measure is a *task*, and a *round* runs each task once. Because the tasks take
 //! turns, a temporary slowdown of the machine affects all of them, and the processor can't adapt
-//! its caches and branch predictions to a single one.
+//! its caches and branch predictions to a single one. `stopwatch.rs` leaves out the time in which
+//! other programs run.
 
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold_metadata::percentile::{MIN_SAMPLES_FOR_P99, percentile};
 use rand::SeedableRng;
@@ -14,7 +15,8 @@ use rand::seq::SliceRandom;
 use serde::Serialize;
 
 use crate::page_faults;
-use crate::rounds::{RoundTime, Rounds};
+use crate::rounds::{MIN_JUDGED_TIME, RoundTime, Rounds};
+use crate::stopwatch::{CallTime, Stopwatch, now, thread_cpu_time};
 
 /// Every measurement of `compare` has at least this many rounds.
 pub const MIN_ROUNDS: u32 = 5;
@@ -28,10 +30,14 @@ const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 /// A shorter task is warmed up twice, because cold caches take much of its first run.
 const LONG_TASK_TIME: Duration = Duration::from_millis(5);
 
+/// The steps of [`fixed_work`] in a round, which take about 20 µs. Saved baselines have the time of
+/// that work, so neither this number nor that function may change.
+const FIXED_WORK_STEPS: u32 = 8_000;
+
 const HEAP_BLOCK_BYTES: usize = 8 << 20;
 const MAX_HEAP_BYTES: usize = 2 << 30;
 
-/// The time and the memory that a measurement may use.
+/// The time and the memory that a measurement may use, and its clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
     /// The time for all rounds together.
@@ -42,6 +48,7 @@ pub(crate) struct Budget {
     pub heap_bytes: usize,
     /// If this is set, exactly this many rounds are run, however long they take.
     pub rounds: Option<u32>,
+    pub stopwatch: Stopwatch,
 }
 
 impl Budget {
@@ -52,6 +59,7 @@ impl Budget {
             min_rounds: MIN_ROUNDS,
             rounds,
             heap_bytes: MAX_HEAP_BYTES,
+            stopwatch: Stopwatch::Thread,
         }
     }
 }
@@ -99,7 +107,8 @@ pub fn task<'a, T>(mut run: impl FnMut() -> T + 'a) -> Task<'a> {
 }
 
 /// Runs the tasks in rounds for about `budget`, but for at least five rounds, and returns the time
-/// of each task. After each round, `on_progress` gets the finished share, from 0 to 1.
+/// of each task. The tasks must not wait or use other threads. After each round, `on_progress` gets
+/// the finished share, from 0 to 1.
 pub fn measure(
     tasks: Vec<Task<'_>>,
     budget: Duration,
@@ -121,7 +130,7 @@ fn measure_rounds(
     let mut order: Vec<_> = tasks
         .iter_mut()
         .zip(&mut samples)
-        .map(|(task, samples)| (warm_up(task), task, samples))
+        .map(|(task, samples)| (warm_up(budget.stopwatch, task), task, samples))
         .collect();
     let mut random = ChaCha8Rng::seed_from_u64(0);
     let mut round_times = Vec::new();
@@ -137,14 +146,20 @@ fn measure_rounds(
         let round_start = now();
         let cpu_start = thread_cpu_time();
         let faults_before = page_faults::count_of_thread();
+        let fixed_work = Stopwatch::Thread.time(fixed_work).own;
+        let mut waited = Duration::ZERO;
         for (repeats, task, samples) in &mut order {
-            samples.push(run(task, *repeats).as_secs_f64() / f64::from(*repeats));
+            let time = run(budget.stopwatch, task, *repeats);
+            samples.push(time.own.as_secs_f64() / f64::from(*repeats));
+            waited += time.waited;
         }
         let faults_after = page_faults::count_of_thread();
         let cpu_end = thread_cpu_time();
         round_times.push(RoundTime {
             elapsed: round_start.elapsed(),
             cpu: cpu_end.and_then(|end| end.checked_sub(cpu_start?)),
+            waited,
+            fixed_work,
             page_faults: faults_after.and_then(|count| count.checked_sub(faults_before?)),
         });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
@@ -157,6 +172,36 @@ fn measure_rounds(
     }
     let timings = samples.into_iter().map(Timing::of).collect();
     (timings, Rounds::of(&round_times, largest_buffer_bytes))
+}
+
+/// Work that is the same in every build, so that its time shows the speed of the processor. It is
+/// limited by the multiplier, and so hardly depends on where the linker has put its code.
+fn fixed_work() {
+    let mut lanes = black_box([1_u64, 2, 3, 4, 5, 6, 7, 8]);
+    let factor = black_box(0x9e37_79b9_7f4a_7c15);
+    for _ in 0..FIXED_WORK_STEPS {
+        for lane in &mut lanes {
+            *lane = lane.wrapping_mul(factor).rotate_left(23);
+        }
+    }
+    black_box(lanes);
+}
+
+/// Whether other programs compete for the cores now. This takes just over half a second, and is for
+/// measurements that were too short to show it.
+pub fn is_machine_busy() -> bool {
+    let mut rounds = Vec::new();
+    let begin = now();
+    while begin.elapsed() < MIN_JUDGED_TIME.mul_f64(1.1) {
+        let start = now();
+        let running = Stopwatch::Thread.time(|| (0..100).for_each(|_| fixed_work()));
+        rounds.push(RoundTime {
+            elapsed: start.elapsed(),
+            cpu: Some(running.own),
+            ..RoundTime::default()
+        });
+    }
+    Rounds::of(&rounds, 0).interference.is_some()
 }
 
 /// Gets the finished share of a measurement, 0 to 1, after each round.
@@ -185,21 +230,21 @@ pub(crate) fn measure_in_order(
 
 /// Runs a task to warm it up. Returns how often it must be repeated so that one sample lasts about
 /// [`MIN_SAMPLE_TIME`].
-fn warm_up(task: &mut Task<'_>) -> u32 {
-    let mut once = run(task, 1);
+fn warm_up(stopwatch: Stopwatch, task: &mut Task<'_>) -> u32 {
+    let mut once = run(stopwatch, task, 1).own;
     if once < LONG_TASK_TIME {
-        once = once.min(run(task, 1));
+        once = once.min(run(stopwatch, task, 1).own);
     }
     MIN_SAMPLE_TIME.div_duration_f64(once).clamp(1.0, 1000.0) as u32
 }
 
-fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
-    let begin = now();
-    (0..repeats).for_each(|_| task());
-    // glibc merges small freed blocks only at the next large allocation. We trigger that here, so
-    // that the time counts for the task that has freed them, and not for the next task.
-    drop(black_box(Vec::<u8>::with_capacity(4096)));
-    begin.elapsed()
+fn run(stopwatch: Stopwatch, task: &mut Task<'_>, repeats: u32) -> CallTime {
+    stopwatch.time(|| {
+        (0..repeats).for_each(|_| task());
+        // glibc merges small freed blocks only at the next large allocation. We trigger that here,
+        // so that the time counts for the task that has freed them, and not for the next task.
+        drop(black_box(Vec::<u8>::with_capacity(4096)));
+    })
 }
 
 /// Makes glibc reuse the large buffers of the main thread, until the result is dropped.
@@ -226,22 +271,6 @@ fn extend_heap(heap_bytes: usize) -> Option<Vec<u8>> {
         .map_while(|_| allocate(HEAP_BLOCK_BYTES))
         .collect();
     blocks.pop()
-}
-
-#[allow(clippy::disallowed_methods, reason = "this module measures time")]
-fn now() -> Instant {
-    Instant::now()
-}
-
-#[cfg(any(target_os = "linux", target_os = "macos"))]
-fn thread_cpu_time() -> Option<Duration> {
-    use rustix::time::{ClockId, clock_gettime};
-    clock_gettime(ClockId::ThreadCPUTime).try_into().ok()
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "macos")))]
-fn thread_cpu_time() -> Option<Duration> {
-    None
 }
 
 #[cfg(test)]
