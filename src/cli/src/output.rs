@@ -43,6 +43,10 @@ pub(crate) enum CommandError {
     Usage(String),
     /// The command failed. Exit code 1.
     Failed(String),
+    /// A figure has grown by more than `--fail-above` allows. Exit code 1.
+    AboveLimit(String),
+    /// A command with `--fail-above` can't tell whether a figure has grown. Exit code 2.
+    Undecided(String),
     /// A signal has ended the command before it was finished. A message about it was printed.
     Stopped(EndSignal),
     /// The reader of standard output has closed it, as `| head` does. Exit code 141, without a
@@ -69,7 +73,10 @@ impl CommandError {
         match self {
             Self::OutputClosed => "standard output is closed".to_owned(),
             Self::Stopped(signal) => signal.to_string(),
-            Self::Usage(message) | Self::Failed(message) => message,
+            Self::Usage(message)
+            | Self::Failed(message)
+            | Self::AboveLimit(message)
+            | Self::Undecided(message) => message,
         }
     }
 
@@ -78,8 +85,8 @@ impl CommandError {
         let (message, code) = match self {
             Self::OutputClosed => return ExitCode::from(OUTPUT_CLOSED_EXIT_CODE),
             Self::Stopped(signal) => return ExitCode::from(signal.exit_code()),
-            Self::Usage(message) => (message, USAGE_EXIT_CODE),
-            Self::Failed(message) => (message, 1),
+            Self::Usage(message) | Self::Undecided(message) => (message, USAGE_EXIT_CODE),
+            Self::Failed(message) | Self::AboveLimit(message) => (message, 1),
         };
         let message = limit_message(message);
         if is_json() {

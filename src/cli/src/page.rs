@@ -4,9 +4,13 @@
 //!
 //! `check`, `plan` and `compare` use it for `--html`.
 
+use crate::gate::Verdict;
+
 /// The page of `--html`.
 pub(crate) struct Page<'a> {
     pub title: &'a str,
+    /// The result of `--fail-above`, which comes before everything else.
+    pub verdict: Option<&'a Verdict>,
     /// Plain text below the title.
     pub lines: &'a [String],
     /// CSS in addition to `page.css`.
@@ -23,6 +27,7 @@ impl Page<'_> {
             title = escape(self.title),
             common_style = include_str!("page.css"),
             style = self.style,
+            verdict = self.verdict.map(Verdict::html).unwrap_or_default(),
             lines = lines.join("<br>"),
             sections = self.sections,
         )

@@ -21,6 +21,7 @@ use crate::args::user_settings::{UserSettings, flag_names};
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
 use crate::driver::DriverArgs;
+use crate::formats::compare::new_process::Job;
 use crate::formats::compare::{self, Compare};
 use crate::formats::inspect::Inspect;
 use crate::formats::{Decode, Encode};
@@ -85,6 +86,15 @@ enum Command {
 }
 
 impl Command {
+    /// Whether exit code 1 must mean that a figure has grown by more than `--fail-above`.
+    const fn is_gate(&self) -> bool {
+        match self {
+            Self::Compare(command) => command.is_gate(),
+            Self::Sizes(command) => command.is_gate(),
+            _ => false,
+        }
+    }
+
     /// Whether the command only lists what exists, so that its reader may stop at any line. The
     /// exit code of every other command reports a verdict, a measurement or a change.
     const fn is_listing(&self) -> bool {
@@ -96,7 +106,7 @@ impl Command {
             | Self::Decode(_)
             | Self::Completions(_)
             | Self::Man(_) => true,
-            Self::Sizes(command) => command.is_listing(),
+            Self::Sizes(command) => !command.is_gate(),
             Self::Nodes(command) => command.is_listing(),
             Self::Inspect(command) => command.is_listing(),
             _ => false,
@@ -163,11 +173,15 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
     if let Err(error) = signals::catch(abort::abort) {
         return CommandError::with_context("can't catch signals", error).report();
     }
+    if let Some(result) = Job::run_if_given() {
+        return result.map_or_else(CommandError::report, |()| ExitCode::SUCCESS);
+    }
     let (arguments, given) = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
     };
     let is_listing = arguments.command.is_listing();
+    let is_gate = arguments.command.is_gate();
     let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -177,6 +191,9 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
             output_queue::flush();
             match error {
                 CommandError::OutputClosed if is_listing => ExitCode::SUCCESS,
+                CommandError::Failed(message) if is_gate => {
+                    CommandError::Undecided(message).report()
+                }
                 error => error.report(),
             }
         }

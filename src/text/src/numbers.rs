@@ -46,7 +46,12 @@ fn compare(value: f64, baseline: f64, less: &str, more: &str) -> Option<String> 
     } else {
         (value / baseline, more)
     };
-    (ratio >= MIN_RATIO).then(|| format!("{} {word}", factor(ratio)))
+    (!are_about_equal(value, baseline)).then(|| format!("{} {word}", factor(ratio)))
+}
+
+/// Whether two figures are so close that a report calls them "about equal".
+pub fn are_about_equal(a: f64, b: f64) -> bool {
+    a == b || a.max(b) / a.min(b) < MIN_RATIO
 }
 
 /// Compares a size with a baseline: `29× smaller`, `2.0× larger` or `about equal`.

@@ -67,7 +67,7 @@ fn json_about_stored_data_is_kept() {
     outputs.add("sizes --json --last", "1000");
     outputs.add("sizes --json --by", "1m");
     outputs.add("sizes --json --largest", "100");
-    outputs.add("sizes --json --baseline", "leasehold-data");
+    outputs.add("sizes --json --baseline", "leasehold-data --fail-above 5%");
     outputs.add("sizes --json --by table", "");
     outputs.add("sizes --json table/1", "");
     outputs.add("outages --json", "");
@@ -151,7 +151,7 @@ fn json_of_measurements_is_kept() {
     outputs.write_file("saved.json", include_str!("../../data/compare-0.3.0.json"));
     outputs.add(
         "compare --json --baseline",
-        "saved.json --tables 1 --rounds 5",
+        "saved.json --tables 1 --rounds 5 --fail-above size=0%",
     );
     outputs.add("compare --json --steps", "--tables 1");
     outputs.add("compare --json --exchange", "--tables 1");

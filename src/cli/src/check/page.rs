@@ -65,6 +65,7 @@ impl SeedPage<'_> {
         );
         let page = Page {
             title: &title,
+            verdict: None,
             lines: &[],
             style: &[library("uPlot.min.css"), include_str!("page.css")].join("\n"),
             sections: &sections,

@@ -58,6 +58,7 @@ pub(crate) fn to_html(
     );
     let page = Page {
         title: "leasehold plan",
+        verdict: None,
         lines: verdict,
         style: include_str!("page.css"),
         sections: &sections,

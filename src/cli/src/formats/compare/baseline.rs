@@ -6,10 +6,11 @@
 use std::path::Path;
 
 use leasehold_compare::subject::Subject;
-use leasehold_compare::timing::{Measurement, Timing};
+use leasehold_format::codec::breakdown::{BatchProfile, estimate_size};
 use serde::Deserialize;
 
 use crate::baseline_file;
+use crate::formats::compare::entry::{Conditions, Entry, Figures, Micros};
 use crate::formats::compare::renewals::delta_name;
 use crate::formats::compare::sweep::Point;
 use crate::input::Input;
@@ -29,6 +30,13 @@ pub(super) struct Baseline {
     description: Option<String>,
     /// The number of leases of a single batch. A sweep has it in each of its `results`.
     leases: Option<usize>,
+    /// Identifies a single batch. Releases before 0.8.0 don't write this field.
+    leases_checksum: Option<String>,
+    granted_within_ms: Option<u64>,
+    entropy_bytes: Option<u64>,
+    /// The conditions of `formats` and `lease_lists`.
+    #[serde(skip)]
+    conditions: Conditions,
     #[serde(default)]
     formats: Vec<SavedFormat>,
     #[serde(default)]
@@ -46,13 +54,17 @@ struct SavedFormat {
     /// The kind of list, in an entry of `lease_lists`.
     names: Option<String>,
     bytes: Option<usize>,
-    encode_us: Option<SavedTime>,
-    decode_us: Option<SavedTime>,
+    encode_us: Option<Micros>,
+    decode_us: Option<Micros>,
     error: Option<String>,
     leases: Option<usize>,
     nodes: Option<u64>,
     partitions: Option<u64>,
     age_ms: Option<u64>,
+    leases_checksum: Option<String>,
+    /// Only an entry of `results` has these fields.
+    #[serde(flatten)]
+    conditions: Conditions,
 }
 
 #[derive(Default, Deserialize)]
@@ -66,15 +78,10 @@ struct SavedDeltas {
 struct SavedSeries {
     changed: usize,
     mean_delta_bytes: f64,
-    make_us: SavedTime,
-    apply_us: SavedTime,
-}
-
-/// A time in microseconds.
-#[derive(Clone, Copy, Deserialize)]
-struct SavedTime {
-    min: f64,
-    median: f64,
+    make_us: Micros,
+    apply_us: Micros,
+    #[serde(flatten)]
+    conditions: Conditions,
 }
 
 impl Baseline {
@@ -86,63 +93,78 @@ impl Baseline {
                 "--baseline {file} is not a saved comparison of the formats ({why}): save one with `leasehold compare --json`, without --steps, --exchange or --sketches"
             ))
         };
-        let baseline: Self =
-            baseline_file::read(path, |json| serde_json::from_slice(json), refuse)?;
+        let baseline: Self = baseline_file::read(path, Self::parse, refuse)?;
         let mut formats = baseline.formats.iter().chain(&baseline.results).peekable();
         if formats.peek().is_none() {
             return Err(refuse("it has no results"));
         }
-        if formats.any(|format| format.error.is_none() && format.measurement().is_none()) {
+        if formats.any(|format| {
+            format.error.is_none() && format.entry(format.conditions).figures.is_none()
+        }) {
             return Err(refuse("a format lacks its size or its times"));
         }
         Ok(Self { file, ..baseline })
     }
 
-    /// The saved figures of this batch, by the names of their formats. `point` is the value of the
-    /// batch in a sweep. Fails if the file is about another batch.
-    pub(crate) fn measurements(
+    fn parse(json: &[u8]) -> serde_json::Result<Self> {
+        // `flatten` would keep all unknown fields of a large file in memory.
+        Ok(Self {
+            conditions: serde_json::from_slice(json)?,
+            ..serde_json::from_slice(json)?
+        })
+    }
+
+    /// The saved entries of this batch. `point` is the value of the batch in a sweep. Fails if the
+    /// file is about other leases.
+    pub(crate) fn entries(
         &self,
         subject: &Subject,
         point: Option<Point>,
-    ) -> Result<Vec<(String, Measurement)>, CommandError> {
-        let (saved, present) = match &self.description {
-            Some(description) => (description.as_str(), subject.description()),
-            None => (self.batch.as_str(), subject.name()),
-        };
-        if saved != present {
-            let [saved, present] =
-                [saved, present].map(|text| escape_control(&text.replace('\n', " ")).into_owned());
-            return Err(self.mismatch(&format!(
-                "is about \"{saved:.200}\", but this batch is \"{present}\""
-            )));
-        }
+    ) -> Result<Vec<Entry>, CommandError> {
         let leases = subject.batch().len();
         match (point, self.leases) {
             (Some(point), None) => {
+                let checksum = subject.checksum();
                 let results = self
                     .results
                     .iter()
-                    .filter(|result| result.is_at(point, leases));
-                let measurements: Vec<_> = results.filter_map(SavedFormat::measurement).collect();
-                if measurements.is_empty() {
-                    return Err(
-                        self.mismatch(&format!("lacks the batch \"{}\"", point.describe(leases)))
-                    );
+                    .filter(|result| match &result.leases_checksum {
+                        Some(saved) => *saved == checksum,
+                        None => self.has_description_of(subject) && result.is_at(point, leases),
+                    });
+                let mut entries = Vec::new();
+                for result in results {
+                    // Two points can give the same batch.
+                    if Entry::find(&entries, &result.format).is_none() {
+                        entries.push(result.entry(result.conditions));
+                    }
                 }
-                Ok(measurements)
+                if entries.is_empty() {
+                    return Err(self.mismatch(&format!(
+                        "lacks the batch \"{}\", or has other leases in it",
+                        point.describe(leases)
+                    )));
+                }
+                Ok(entries)
             }
-            (None, Some(saved)) if saved == leases => {
-                let formats = self.formats.iter().chain(&self.lease_lists);
-                Ok(formats
-                    .filter_map(SavedFormat::measurement)
-                    .chain(self.delta.measurements())
-                    .collect())
-            }
-            (None, Some(saved)) => Err(self.mismatch(&format!(
+            (None, Some(saved)) if saved != leases => Err(self.mismatch(&format!(
                 "has {}, but this batch has {}",
                 counted(saved as u64, "lease"),
                 counted(leases as u64, "lease")
             ))),
+            (None, Some(_)) if self.has_leases_of(subject) => {
+                let formats = self.formats.iter().chain(&self.lease_lists);
+                let entries = formats.map(|format| format.entry(self.conditions));
+                Ok(entries.chain(self.delta.entries()).collect())
+            }
+            (None, Some(_)) => {
+                let saved = self.description.as_ref().unwrap_or(&self.batch);
+                let saved = saved.replace('\n', " ");
+                Err(self.mismatch(&format!(
+                    "is about \"{:.200}\", but the leases of this batch differ from those, for example in their holders or ages",
+                    escape_control(&saved)
+                )))
+            }
             // The formats take turns with more codecs in the report of a single batch, which
             // changes their times.
             (Some(_), Some(_)) => Err(self.mismatch(
@@ -151,6 +173,28 @@ impl Baseline {
             (None, None) => Err(self.mismatch(
                 "is the report of --leases or of a list, but this is the report of one batch",
             )),
+        }
+    }
+
+    /// Whether the single batch of this file has the leases of `subject`, given that their numbers
+    /// are equal.
+    fn has_leases_of(&self, subject: &Subject) -> bool {
+        if let Some(checksum) = &self.leases_checksum {
+            return *checksum == subject.checksum();
+        }
+        // An older file has two figures that depend on the leases and on no format. A later release
+        // may estimate the entropy differently, so an equal description can stand in for that one.
+        let batch = subject.batch();
+        let ages = BatchProfile::of(batch).granted_within_ms;
+        self.granted_within_ms.is_none_or(|saved| saved == ages)
+            && (self.has_description_of(subject)
+                || self.entropy_bytes == Some(estimate_size(batch)))
+    }
+
+    fn has_description_of(&self, subject: &Subject) -> bool {
+        match &self.description {
+            Some(description) => description == subject.description(),
+            None => self.batch == subject.name(),
         }
     }
 
@@ -176,39 +220,36 @@ impl SavedFormat {
         self.leases == Some(leases) && number == Some(point.number())
     }
 
-    fn measurement(&self) -> Option<(String, Measurement)> {
+    fn entry(&self, conditions: Conditions) -> Entry {
         let name = match &self.names {
             Some(list) => format!("{} ({list})", self.format),
             None => self.format.clone(),
         };
-        let measurement = Measurement {
-            bytes: self.bytes?,
-            encode: self.encode_us?.timing(),
-            decode: self.decode_us?.timing(),
+        let figures = || {
+            Some(Figures {
+                bytes: self.bytes?,
+                encode: self.encode_us?,
+                decode: self.decode_us?,
+                conditions,
+            })
         };
-        Some((name, measurement))
+        Entry {
+            name,
+            figures: figures(),
+        }
     }
 }
 
 impl SavedDeltas {
-    fn measurements(&self) -> impl Iterator<Item = (String, Measurement)> {
-        self.renewals.iter().map(|series| {
-            let measurement = Measurement {
+    fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.renewals.iter().map(|series| Entry {
+            name: delta_name(series.changed, self.snapshot_every),
+            figures: Some(Figures {
                 bytes: series.mean_delta_bytes.round() as usize,
-                encode: series.make_us.timing(),
-                decode: series.apply_us.timing(),
-            };
-            (delta_name(series.changed, self.snapshot_every), measurement)
+                encode: series.make_us,
+                decode: series.apply_us,
+                conditions: series.conditions,
+            }),
         })
-    }
-}
-
-impl SavedTime {
-    fn timing(self) -> Timing {
-        Timing {
-            min: self.min / 1e6,
-            median: self.median / 1e6,
-            p99: None,
-        }
     }
 }

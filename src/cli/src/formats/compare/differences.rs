@@ -1,135 +1,29 @@
 //! [`Differences`]: the report of `compare --baseline`, which compares new sizes and times with
-//! saved ones.
-//!
-//! Sizes are exact, so each change of a size is *real*. A change of a time is real only if it
-//! exceeds the *noise* of the two measurements.
+//! saved ones, and the verdict of `--fail-above`.
 
 use leasehold_compare::formats::FormatVariant;
-use leasehold_compare::timing::{Measurement, Timing};
+use leasehold_format::model::batch::LeaseBatch;
 use serde_json::{Value, json};
 
-use crate::args::threshold::Threshold;
+use crate::args::threshold::{Limits, Threshold};
 use crate::formats::compare::baseline::Baseline;
+use crate::formats::compare::difference::{Difference, Figure, Finding, Obstacle, percent_text};
+use crate::formats::compare::entry::Entry;
+use crate::formats::compare::new_process::Job;
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::processor;
-use crate::output::{
-    CommandError, Table, count, counted, decimal, escape_control, paragraph, rounded_time, warn,
-};
+use crate::gate::Verdict;
+use crate::output::{CommandError, Table, counted, escape_control, paragraph, print_message};
+use crate::page::{escape, table_row};
 
-/// The share of a median that always counts as noise. The rounds of one process can't show how much
-/// the times vary from one process to the next, which is usually up to a tenth.
-const NOISE_BETWEEN_PROCESSES: f64 = 0.1;
+/// The most processes that measure one batch, including this one.
+const MAX_PROCESSES: usize = 6;
 
-/// What is measured of each format.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Figure {
-    Size,
-    Encode,
-    Decode,
-}
+/// No further process is started after this many in a row have found the machine busy.
+const MAX_BUSY_PROCESSES: usize = 2;
 
-impl Figure {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Size => "bytes",
-            Self::Encode => "encode",
-            Self::Decode => "decode",
-        }
-    }
-
-    /// Formats a number of bytes, or a time in seconds.
-    fn text(self, value: f64) -> String {
-        match self {
-            Self::Size => count(value as u64),
-            Self::Encode | Self::Decode => rounded_time(value),
-        }
-    }
-}
-
-/// One figure of one format in both measurements. The values are bytes or seconds.
-struct Difference {
-    format: String,
-    figure: Figure,
-    baseline: f64,
-    value: f64,
-    /// The largest change that says nothing about the format.
-    noise: f64,
-}
-
-impl Difference {
-    fn of_format(format: &str, baseline: &Measurement, now: &Measurement) -> [Self; 3] {
-        let of_time = |figure, baseline: Timing, now: Timing| Self {
-            format: format.to_owned(),
-            figure,
-            baseline: baseline.median,
-            value: now.median,
-            noise: noise(baseline, now),
-        };
-        let size = Self {
-            format: format.to_owned(),
-            figure: Figure::Size,
-            baseline: baseline.bytes as f64,
-            value: now.bytes as f64,
-            noise: 0.0,
-        };
-        [
-            size,
-            of_time(Figure::Encode, baseline.encode, now.encode),
-            of_time(Figure::Decode, baseline.decode, now.decode),
-        ]
-    }
-
-    fn is_real(&self) -> bool {
-        (self.value - self.baseline).abs() > self.noise
-    }
-
-    fn exceeds(&self, threshold: Threshold) -> bool {
-        self.is_real() && threshold.is_exceeded_by(self.baseline, self.value)
-    }
-
-    /// An amount in percent of the baseline. `None` if the baseline is 0.
-    fn percent(&self, amount: f64) -> Option<f64> {
-        (self.baseline > 0.0).then(|| 100.0 * amount / self.baseline)
-    }
-
-    fn change_text(&self) -> String {
-        let change = self.value - self.baseline;
-        let sign = if change < 0.0 { '-' } else { '+' };
-        match self.percent(change.abs()) {
-            None => "-".to_owned(),
-            Some(0.0) => "0 %".to_owned(),
-            Some(percent @ ..0.1) => format!("{sign}{percent:.3} %"),
-            Some(percent @ ..10.0) => format!("{sign}{percent:.1} %"),
-            Some(percent) => format!("{sign}{} %", decimal(percent, 0)),
-        }
-    }
-
-    fn noise_text(&self) -> String {
-        match self.percent(self.noise) {
-            Some(percent) if self.figure != Figure::Size => format!("{} %", decimal(percent, 0)),
-            _ => String::new(),
-        }
-    }
-
-    /// The word for a real change, or an empty text.
-    fn verdict(&self) -> &'static str {
-        match (self.figure, self.value > self.baseline) {
-            _ if !self.is_real() => "",
-            (Figure::Size, true) => "LARGER",
-            (Figure::Size, false) => "smaller",
-            (_, true) => "SLOWER",
-            (_, false) => "faster",
-        }
-    }
-}
-
-/// The noise of a comparison of two medians, in seconds. Other load only ever adds time, so the
-/// distance from the fastest round to the median shows how much a measurement was disturbed. The
-/// 99th percentile would not do, because a few interruptions make it a hundred times larger.
-fn noise(baseline: Timing, now: Timing) -> f64 {
-    let spread = |timing: Timing| (timing.median - timing.min).max(0.0);
-    spread(baseline) + spread(now) + NOISE_BETWEEN_PROCESSES * baseline.median.min(now.median)
-}
+const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
+    exceeds the noise.";
 
 /// The differences of one batch.
 struct BatchDifferences {
@@ -139,6 +33,8 @@ struct BatchDifferences {
     rows: Vec<Difference>,
     /// The formats that have figures in the baseline, but can't store the batch now.
     failed: Vec<String>,
+    /// The formats and the series of deltas of which the baseline says nothing.
+    missing: Vec<String>,
 }
 
 impl BatchDifferences {
@@ -148,12 +44,32 @@ impl BatchDifferences {
             format!(" with --{} {}", point.flag(), point.text())
         })
     }
+
+    fn describe(&self, row: &Difference) -> String {
+        format!("{} {}{}", row.figure.phrase(), row.format, self.place())
+    }
+
+    fn describe_failed(&self) -> impl Iterator<Item = String> {
+        let place = self.place();
+        let names = self.failed.iter();
+        names.map(move |name| format!("{name} can no longer store the batch{place}."))
+    }
+
+    fn describe_missing(&self) -> Option<String> {
+        let names = self.missing.join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "The baseline lacks {names}{}. Save a new one, or repeat its flags.",
+                self.place()
+            )
+        })
+    }
 }
 
 /// The differences of all batches from a baseline.
 pub(super) struct Differences {
     pub baseline: Baseline,
-    threshold: Option<Threshold>,
+    limits: Option<Limits>,
     /// Whether to compare the times of all codecs, and not only of those in the default table.
     has_all_times: bool,
     batches: Vec<BatchDifferences>,
@@ -162,64 +78,160 @@ pub(super) struct Differences {
 impl Differences {
     pub(crate) const fn new(
         baseline: Baseline,
-        threshold: Option<Threshold>,
+        limits: Option<Limits>,
         has_all_times: bool,
     ) -> Self {
         Self {
             baseline,
-            threshold,
+            limits,
             has_all_times,
             batches: Vec::new(),
         }
     }
 
-    /// Compares the codecs that have figures in both `saved` and `now`. A changed size is always
-    /// kept, whichever codec has it.
+    /// Compares the entries of this process, `now`, with the `saved` ones. While a time seems to
+    /// have grown, it runs `job` in new processes.
     pub(crate) fn add(
         &mut self,
+        batch: &LeaseBatch,
         point: Option<Point>,
-        leases: usize,
-        saved: &[(String, Measurement)],
-        now: &[(String, Measurement)],
-    ) {
-        let main_names = FormatVariant::COMPARED.map(FormatVariant::name);
-        let mut batch = BatchDifferences {
+        saved: &[Entry],
+        now: Vec<Entry>,
+        job: Job,
+    ) -> Result<(), CommandError> {
+        let mut differences = BatchDifferences {
             point,
-            leases,
+            leases: batch.len(),
             rows: Vec::new(),
             failed: Vec::new(),
+            missing: Vec::new(),
         };
-        for (name, before) in saved {
-            let is_main = main_names.contains(name);
-            let Some((_, after)) = now.iter().find(|(other, _)| other == name) else {
-                if is_main {
-                    batch.failed.push(name.clone());
+        for entry in &now {
+            match Entry::find(saved, &entry.name) {
+                None if entry.figures.is_some() => differences.missing.push(entry.name.clone()),
+                Some(before) if before.figures.is_some() && entry.figures.is_none() => {
+                    differences.failed.push(entry.name.clone());
                 }
-                continue;
-            };
-            let [size, encode, decode] = Difference::of_format(name, before, after);
-            if is_main || self.has_all_times {
-                batch.rows.extend([size, encode, decode]);
-            } else if size.is_real() {
-                batch.rows.push(size);
+                _ => {}
             }
         }
-        self.batches.push(batch);
+        let mut processes = vec![now];
+        loop {
+            differences.rows = self.compare(saved, &processes);
+            let is_open = differences
+                .rows
+                .iter()
+                .any(Difference::is_worth_measuring_again);
+            let busy = processes
+                .iter()
+                .rev()
+                .take_while(|entries| was_busy(entries));
+            if !is_open || processes.len() == MAX_PROCESSES || busy.count() == MAX_BUSY_PROCESSES {
+                break;
+            }
+            if processes.len() == 1 {
+                print_message("To be sure of the times, new processes measure them again.");
+            }
+            processes.push(job.run_in_new_process(batch)?);
+        }
+        self.batches.push(differences);
+        Ok(())
     }
 
-    /// Warns if the baseline was measured on another kind of machine.
-    pub(crate) fn warn_of_other_processor(&self) {
-        let saved = &self.baseline.processor;
-        if *saved != processor() {
-            warn(format!(
-                "the times of the baseline are from another processor, {:.80}.\nTo compare times, save a baseline on this machine. The sizes are exact.",
-                escape_control(saved)
-            ));
+    /// The rows of the codecs that have figures in the baseline and now. A changed size always gets
+    /// a row, whichever codec has it.
+    fn compare(&self, saved: &[Entry], processes: &[Vec<Entry>]) -> Vec<Difference> {
+        let main_names = FormatVariant::COMPARED.map(FormatVariant::name);
+        let has_times = self.limits.is_none_or(|limits| limits.time.is_some());
+        let is_other_processor = self.baseline.processor != processor();
+        let mut rows = Vec::new();
+        for Entry { name, figures } in saved {
+            let now: Vec<_> = processes
+                .iter()
+                .filter_map(|entries| Entry::find(entries, name)?.figures)
+                .collect();
+            let Some((before, first)) = figures.as_ref().zip(now.first()) else {
+                continue;
+            };
+            let is_shown = self.has_all_times || main_names.contains(name);
+            let size = Difference::of_size(name, before, first);
+            if is_shown || size.is_real() {
+                rows.push(size);
+            }
+            if is_shown && has_times {
+                for mut time in Difference::of_times(name, before, &now) {
+                    if is_other_processor {
+                        time.obstacle = Some(Obstacle::OtherProcessor);
+                    }
+                    rows.push(time);
+                }
+            }
+        }
+        rows
+    }
+
+    fn rows(&self) -> impl Iterator<Item = &Difference> + Clone {
+        self.batches.iter().flat_map(|batch| &batch.rows)
+    }
+
+    fn limit_of(&self, row: &Difference) -> Option<Threshold> {
+        match row.figure {
+            Figure::Size => self.limits?.size,
+            Figure::Encode | Figure::Decode => self.limits?.time,
         }
     }
 
-    /// A table for each batch, and then the result.
-    pub(crate) fn text(&self) -> String {
+    /// A sentence for each reason why times could not be compared.
+    pub(crate) fn describe_obstacles(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for obstacle in self.rows().filter_map(|row| row.obstacle) {
+            let sentence = match obstacle {
+                Obstacle::OtherProcessor => format!(
+                    "The times of the baseline are from another processor, {:.80}. Save a baseline on this machine.",
+                    escape_control(&self.baseline.processor)
+                ),
+                Obstacle::BusyBaseline => "The times of the baseline are from a busy machine. Save it again when the machine is idle.".to_owned(),
+                Obstacle::Busy => "The machine is too busy to compare times. Try again when it is idle.".to_owned(),
+            };
+            if !sentences.contains(&sentence) {
+                sentences.push(sentence);
+            }
+        }
+        sentences
+    }
+
+    /// The result of `--fail-above`. `None` without that flag.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.limits?;
+        let mut growths = Vec::new();
+        let mut doubts = self.describe_obstacles();
+        let mut noisy = Vec::new();
+        for batch in &self.batches {
+            for row in &batch.rows {
+                let Some(limit) = self.limit_of(row) else {
+                    continue;
+                };
+                match row.judge(limit) {
+                    Finding::Above => growths.push(format!(
+                        "The {} has grown: {}, with a limit of {limit}.",
+                        batch.describe(row),
+                        row.change_text()
+                    )),
+                    Finding::TooNoisy => noisy.push((batch, row)),
+                    Finding::Within | Finding::Incomparable(_) => {}
+                }
+            }
+            growths.extend(batch.describe_failed());
+            doubts.extend(batch.describe_missing());
+        }
+        doubts.extend(describe_noise(&noisy));
+        if self.rows().any(|row| row.obstacle.is_some()) || !noisy.is_empty() {
+            doubts.push("To check only the sizes, write --fail-above size=0%.".to_owned());
+        }
+        Some(Verdict::new(growths, doubts))
+    }
+
+    fn origin(&self) -> String {
         let Baseline {
             file,
             version,
@@ -228,52 +240,83 @@ impl Differences {
         } = &self.baseline;
         let origin =
             format!("The baseline is {file}, which version {version:.40} wrote at {date:.40}.");
-        let mut text = paragraph(&escape_control(&origin)) + "\n";
+        escape_control(&origin).into_owned()
+    }
+
+    /// The sentences below the tables.
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for batch in &self.batches {
+            notes.extend(batch.describe_failed().chain(batch.describe_missing()));
+        }
+        let changed = |is_size: bool, noun: &str| {
+            let rows = self.rows().filter(|row| row.is_real());
+            match rows
+                .filter(|row| (row.figure == Figure::Size) == is_size)
+                .count()
+            {
+                0 => format!("no {noun} has"),
+                1 => format!("1 {noun} has"),
+                number => format!("{} have", counted(number as u64, noun)),
+            }
+        };
+        let sizes = format!("Since the baseline, {} changed", changed(true, "size"));
+        let mut times = self.rows().filter(|row| row.figure != Figure::Size);
+        if times.any(|row| row.obstacle.is_none()) {
+            notes.push(TIMES_NOTE.to_owned());
+            notes.push(format!(
+                "{sizes}, and {} really changed.",
+                changed(false, "time")
+            ));
+        } else {
+            notes.push(format!("{sizes}. The times were not compared."));
+        }
+        notes
+    }
+
+    /// A table for each batch, and then the result.
+    pub(crate) fn text(&self) -> String {
+        let mut text = paragraph(&self.origin()) + "\n";
         for batch in &self.batches {
             if let Some(point) = batch.point {
                 text += &format!("{}:\n", point.describe(batch.leases));
             }
-            text += &Table::of(&batch.rows)
-                .left("format", |row| {
-                    if row.figure == Figure::Size {
-                        row.format.clone()
-                    } else {
-                        String::new()
-                    }
-                })
-                .left("", |row| row.figure.name().to_owned())
-                .right("baseline", |row| row.figure.text(row.baseline))
-                .right("now", |row| row.figure.text(row.value))
-                .right("change", Difference::change_text)
-                .right("noise", Difference::noise_text)
-                .left("", |row| row.verdict().to_owned())
-                .text();
-            for name in &batch.failed {
-                text += &format!("{name} can no longer store this batch.\n");
+            let mut table = Table::of(&batch.rows);
+            for column in COLUMNS {
+                table = if column.is_number {
+                    table.right(column.title, column.cell)
+                } else {
+                    table.left(column.title, column.cell)
+                };
             }
-            text.push('\n');
+            text += &format!("{}\n", table.text());
         }
-        text + "The times are medians. A change of a time is real only if it exceeds the noise.\n"
-            + &paragraph(&self.summary())
+        text.extend(self.notes().iter().map(|note| paragraph(note)));
+        text.extend(self.verdict().as_ref().map(Verdict::text));
+        text
     }
 
-    fn summary(&self) -> String {
-        let rows = self.batches.iter().flat_map(|batch| &batch.rows);
-        let real = rows.filter(|row| row.is_real());
-        let sizes = real
-            .clone()
-            .filter(|row| row.figure == Figure::Size)
-            .count();
-        let describe = |number: usize, noun: &str| match number {
-            0 => format!("no {noun} has"),
-            1 => format!("1 {noun} has"),
-            _ => format!("{} have", counted(number as u64, noun)),
-        };
-        format!(
-            "Since the baseline, {} changed, and {} really changed.",
-            describe(sizes, "size"),
-            describe(real.count() - sizes, "time")
-        )
+    /// The section of a page that has the same as [`text`](Self::text), apart from the verdict.
+    pub(crate) fn html(&self) -> String {
+        let mut sentences = vec![self.origin()];
+        sentences.extend(self.notes());
+        sentences.extend(self.describe_obstacles());
+        let mut html = format!(
+            "<section id='baseline'>\n<h2>Changes since the baseline</h2>\n<p>{}</p>\n",
+            escape(&sentences.join(" "))
+        );
+        for batch in &self.batches {
+            if let Some(point) = batch.point {
+                html += &format!("<h3>{}</h3>\n", point.describe(batch.leases));
+            }
+            html += "<div class='scroll'><table class='figures'>\n";
+            html += &table_row("th", &COLUMNS.map(|column| column.title));
+            for row in &batch.rows {
+                html += &table_row("td", &COLUMNS.map(|column| (column.cell)(row)));
+            }
+            html += "</table></div>\n";
+        }
+        html + "</section>\n"
     }
 
     /// The value of the field `baseline`.
@@ -281,21 +324,17 @@ impl Differences {
         let mut differences = Vec::new();
         for batch in &self.batches {
             for row in &batch.rows {
-                let (figure, factor) = match row.figure {
-                    Figure::Size => ("bytes", 1.0),
-                    Figure::Encode => ("encode_us", 1e6),
-                    Figure::Decode => ("decode_us", 1e6),
-                };
+                let finding = self.limit_of(row).map(|limit| row.judge(limit));
                 let mut json = json!({
                     "leases": batch.leases,
                     "format": row.format,
-                    "figure": figure,
-                    "baseline": row.baseline * factor,
-                    "value": row.value * factor,
+                    "figure": row.figure.field(),
+                    "baseline": row.baseline,
+                    "value": row.value,
                     "change_percent": row.percent(row.value - row.baseline),
                     "noise_percent": row.percent(row.noise),
                     "is_real": row.is_real(),
-                    "exceeds_threshold": self.threshold.is_some_and(|threshold| row.exceeds(threshold)),
+                    "exceeds_threshold": finding == Some(Finding::Above),
                 });
                 if let Some(point) = batch.point {
                     json[point.field()] = json!(point.number());
@@ -312,87 +351,71 @@ impl Differences {
         } = &self.baseline;
         json!({"file": file, "version": version, "date": date, "processor": processor, "differences": differences})
     }
-
-    /// Fails with a line for each figure that has grown by more than `--fail-above` allows.
-    pub(crate) fn to_result(&self) -> Result<(), CommandError> {
-        let Some(threshold) = self.threshold else {
-            return Ok(());
-        };
-        let mut lines = Vec::new();
-        for batch in &self.batches {
-            let place = batch.place();
-            for row in batch.rows.iter().filter(|row| row.exceeds(threshold)) {
-                let figure = match row.figure {
-                    Figure::Size => "the size of",
-                    Figure::Encode => "the time to encode",
-                    Figure::Decode => "the time to decode",
-                };
-                lines.push(format!(
-                    "{figure} {}{place}: {}",
-                    row.format,
-                    row.change_text()
-                ));
-            }
-            for name in &batch.failed {
-                lines.push(format!("{name}{place} can no longer store the batch"));
-            }
-        }
-        if lines.is_empty() {
-            return Ok(());
-        }
-        Err(CommandError::Failed(format!(
-            "worse than the baseline by more than {threshold} (--fail-above):\n       {}",
-            lines.join("\n       ")
-        )))
-    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Whether the machine was busy while a process measured any of these entries.
+fn was_busy(entries: &[Entry]) -> bool {
+    let mut figures = entries.iter().flat_map(|entry| &entry.figures);
+    figures.any(|figures| figures.conditions.was_busy())
+}
 
-    /// The change of the time to encode. Each pair is the fastest and the median round.
-    fn encoding(baseline: (f64, f64), now: (f64, f64)) -> Difference {
-        let measurement = |(min, median)| Measurement {
-            bytes: 100,
-            encode: Timing {
-                min,
-                median,
-                p99: Some(1e9),
-            },
-            decode: Timing::default(),
-        };
-        let [_, encode, _] =
-            Difference::of_format("compact", &measurement(baseline), &measurement(now));
-        encode
-    }
+/// Says how many times were too noisy for their limit, and why. `None` if there are none.
+fn describe_noise(noisy: &[(&BatchDifferences, &Difference)]) -> Option<String> {
+    let reach = |row: &Difference| (row.value + row.noise) / row.baseline;
+    let (batch, row) = noisy
+        .iter()
+        .max_by(|(_, a), (_, b)| reach(a).total_cmp(&reach(b)))?;
+    let advice = if row.is_dominated_by_drift() {
+        format!(
+            "The whole machine is {} {} than for the baseline, so save a new one.",
+            percent_text(100.0 * row.drift.abs()),
+            if row.drift > 0.0 { "slower" } else { "faster" }
+        )
+    } else {
+        "Raise the limit for times, or measure both on an idle machine with more --rounds."
+            .to_owned()
+    };
+    Some(format!(
+        "The noise could hide a growth of {}. The {} has changed by {}, with a noise of {}. {advice}",
+        counted(noisy.len() as u64, "time"),
+        batch.describe(row),
+        row.change_text(),
+        row.noise_text()
+    ))
+}
 
-    #[test]
-    fn change_of_a_time_is_real_only_beyond_the_noise_of_both_measurements() {
-        let quiet = (98.0, 100.0);
-        for (baseline, now, verdict) in [
-            (quiet, (110.0, 113.0), ""),
-            (quiet, (113.0, 116.0), "SLOWER"),
-            ((113.0, 116.0), quiet, "faster"),
-            (quiet, (105.0, 300.0), ""),
-            ((60.0, 100.0), (140.0, 142.0), ""),
-            ((60.0, 100.0), (160.0, 300.0), "SLOWER"),
-        ] {
-            assert_eq!(
-                encoding(baseline, now).verdict(),
-                verdict,
-                "{baseline:?} {now:?}"
-            );
+/// A column of the table, in the terminal and on the page.
+struct Column {
+    title: &'static str,
+    is_number: bool,
+    cell: fn(&Difference) -> String,
+}
+
+const COLUMNS: [Column; 7] = {
+    const fn word(title: &'static str, cell: fn(&Difference) -> String) -> Column {
+        Column {
+            title,
+            is_number: false,
+            cell,
         }
     }
-
-    #[test]
-    fn threshold_needs_a_real_growth_above_it() {
-        let exceeds =
-            |now, percent| encoding((98.0, 100.0), now).exceeds(Threshold::parse(percent).unwrap());
-        assert!(exceeds((148.0, 150.0), "40"));
-        assert!(!exceeds((148.0, 150.0), "60"));
-        assert!(!exceeds((100.0, 150.0), "0"));
-        assert!(!exceeds((48.0, 50.0), "0"));
+    const fn number(title: &'static str, cell: fn(&Difference) -> String) -> Column {
+        Column {
+            title,
+            is_number: true,
+            cell,
+        }
     }
-}
+    [
+        word("format", |row| match row.figure {
+            Figure::Size => row.format.clone(),
+            Figure::Encode | Figure::Decode => String::new(),
+        }),
+        word("", |row| row.figure.name().to_owned()),
+        number("baseline", |row| row.figure.text(row.baseline)),
+        number("now", |row| row.figure.text(row.value)),
+        number("change", Difference::change_text),
+        number("noise", Difference::noise_text),
+        word("", |row| row.word().to_owned()),
+    ]
+};

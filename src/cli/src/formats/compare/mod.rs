@@ -9,10 +9,13 @@
 
 mod baseline;
 mod best;
+mod difference;
 mod differences;
+mod entry;
 mod exchange;
 mod formats;
 mod generator;
+pub(crate) mod new_process;
 mod page;
 mod renewals;
 mod results;
@@ -28,7 +31,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 use leasehold_compare::codec::CodecTimes;
-use leasehold_compare::formats::{FormatVariant, LeaseList, compared_codecs};
+use leasehold_compare::formats::{FormatVariant, LeaseList, all_codecs, compared_codecs};
 use leasehold_compare::overview::{COMPACT_V2_NOTE, Overview};
 use leasehold_compare::subject::Subject;
 use leasehold_compare::timing::MIN_ROUNDS;
@@ -37,12 +40,14 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_scenario::keys;
 use serde_json::{Value, json};
 
-use crate::args::threshold::Threshold;
+use crate::args::threshold::Limits;
 use crate::args::user_settings::UserSettings;
 use crate::basis::Basis;
 use crate::formats::compare::baseline::Baseline;
 use crate::formats::compare::differences::Differences;
+use crate::formats::compare::entry::Entry;
 use crate::formats::compare::formats::Comparison;
+use crate::formats::compare::new_process::{Deltas, Job};
 use crate::formats::compare::renewals::{RenewalComparison, plain_renewal};
 use crate::formats::compare::results::Results;
 use crate::formats::compare::steps::StepSizes;
@@ -85,7 +90,7 @@ use crate::output_file;
   leasehold compare leases.csv --all       your own leases, in more formats
   leasehold compare --leases 1000000 --rounds 100
   leasehold compare --json > before.json
-  leasehold compare --baseline before.json --fail-above 5%")]
+  leasehold compare --baseline before.json --fail-above size=0%,time=5%")]
 pub(crate) struct Compare {
     #[command(flatten)]
     subject: SubjectArgs,
@@ -109,14 +114,15 @@ pub(crate) struct Compare {
     /// percentiles [default: as many as fit into a few seconds]
     #[arg(long, hide_short_help = true, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(MIN_ROUNDS)..=MAX_ROUNDS))]
     rounds: Option<u32>,
-    /// Show what has changed since this saved output of --json. Select the batch with the same
-    /// flags as then
+    /// Show what has changed since this saved output of --json. The batch must have the same
+    /// leases as then
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Exit with code 1 if a size or a time has grown by more than this since --baseline. A time
-    /// counts only if its change exceeds the noise
-    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = Threshold::parse, allow_hyphen_values = true, requires = "baseline")]
-    fail_above: Option<Threshold>,
+    /// Exit with code 1 if a size or a time has grown by more than this since --baseline, and with
+    /// code 2 if the command can't tell. size=0%,time=20% gives each its own limit, and size=0%
+    /// checks only the sizes
+    #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = Limits::parse, allow_hyphen_values = true, requires = "baseline")]
+    fail_above: Option<Limits>,
     /// Print JSON. Without --leases or a list, it includes everything that --all shows
     #[arg(long)]
     json: bool,
@@ -169,6 +175,10 @@ pub(crate) fn describe_settings(command: Command) -> Command {
 }
 
 impl Compare {
+    pub(crate) const fn is_gate(&self) -> bool {
+        self.fail_above.is_some()
+    }
+
     pub(crate) fn run(mut self, given: &UserSettings) -> Result<(), CommandError> {
         let mut unused = Unused::new(given);
         self.remove_unused(given, &mut unused)?;
@@ -386,13 +396,18 @@ impl Compare {
             let batch = subject.batch();
             let saved = differences
                 .as_ref()
-                .map(|differences| differences.baseline.measurements(&subject, Some(point)));
+                .map(|differences| differences.baseline.entries(&subject, Some(point)));
             let saved = saved.transpose()?.unwrap_or_default();
             let on_progress = &mut |done| bar.set_position((done * 100.0) as u64);
             let times =
                 CodecTimes::measure(batch, compared_codecs(batch), self.rounds, on_progress);
             if let Some(differences) = &mut differences {
-                differences.add(Some(point), batch.len(), &saved, &measurements(&times));
+                let job = Job {
+                    has_all_codecs: false,
+                    deltas: None,
+                    rounds: self.rounds,
+                };
+                differences.add(batch, Some(point), &saved, Entry::of_codecs(&times), job)?;
             }
             results.add(&subject, Some(point), times);
         }
@@ -404,7 +419,7 @@ impl Compare {
         }
 
         // Each output is made even if the other one fails.
-        let written = self.write_page(&results);
+        let written = self.write_page(&results, differences.as_ref());
         let printed = if self.json {
             print_results(with_differences(results.json(), differences.as_ref()))
         } else if self.csv {
@@ -429,7 +444,7 @@ impl Compare {
     ) -> Result<(), CommandError> {
         let saved = differences
             .as_ref()
-            .map(|differences| differences.baseline.measurements(subject, None));
+            .map(|differences| differences.baseline.entries(subject, None));
         let saved = saved.transpose()?.unwrap_or_default();
         let times = measure(subject, self.measures_all(), self.rounds);
         let mut rounds = vec![times.rounds];
@@ -444,8 +459,6 @@ impl Compare {
             },
         );
 
-        // Each output is made even if the other one fails.
-        let written = self.write_page(&results);
         let printed = if self.csv {
             if let Some(note) = &results.gaps_note {
                 print_message(note);
@@ -457,8 +470,16 @@ impl Compare {
             let renewals = RenewalComparison::measure(batch, changed, snapshot_every, self.rounds);
             rounds.extend(renewals.rounds());
             if let Some(differences) = &mut differences {
-                let now = [measurements(&times), renewals.measurements()].concat();
-                differences.add(None, batch.len(), &saved, &now);
+                let now = [Entry::of_codecs(&times), renewals.entries()].concat();
+                let job = Job {
+                    has_all_codecs: true,
+                    deltas: self.all.then_some(Deltas {
+                        changed,
+                        snapshot_every,
+                    }),
+                    rounds: self.rounds,
+                };
+                differences.add(batch, None, &saved, now, job)?;
             }
             self.print_all(subject, &times, &renewals, differences.as_ref())
         } else {
@@ -472,6 +493,8 @@ impl Compare {
                 subject.gaps_text()
             ))
         };
+        // Each output is made even if the other one fails.
+        let written = self.write_page(&results, differences.as_ref());
         let warned = print_warnings(&rounds, self.is_text());
         judge(differences.as_ref())
             .and(written)
@@ -479,11 +502,19 @@ impl Compare {
             .and(warned)
     }
 
-    fn write_page(&self, results: &Results) -> Result<(), CommandError> {
-        match &self.html {
-            Some(file) => output_file::write(file, page::to_html(results).as_bytes(), self.force),
-            None => Ok(()),
-        }
+    fn write_page(
+        &self,
+        results: &Results,
+        differences: Option<&Differences>,
+    ) -> Result<(), CommandError> {
+        let Some(file) = &self.html else {
+            return Ok(());
+        };
+        output_file::write(
+            file,
+            page::to_html(results, differences).as_bytes(),
+            self.force,
+        )
     }
 
     fn print_steps(&self, subject: &Subject) -> Result<(), CommandError> {
@@ -512,6 +543,7 @@ impl Compare {
             let mut json = comparison.json();
             json["batch"] = json!(subject.name());
             json["description"] = json!(subject.description());
+            json["leases_checksum"] = json!(subject.checksum());
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
@@ -535,21 +567,29 @@ impl Compare {
     }
 }
 
-/// Adds the field `baseline` to a JSON report, if `--baseline` is given.
+/// Adds the fields `baseline` and `gate` to a JSON report, if their flags are given.
 fn with_differences(mut report: Value, differences: Option<&Differences>) -> Value {
     if let Some(differences) = differences {
         report["baseline"] = differences.json();
+        if let Some(verdict) = differences.verdict() {
+            report["gate"] = json!(verdict);
+        }
     }
     report
 }
 
-/// Ends a comparison with a baseline. It fails if the threshold of `--fail-above` is exceeded.
+/// Ends a comparison with a baseline. With `--fail-above`, this gives the exit code.
 fn judge(differences: Option<&Differences>) -> Result<(), CommandError> {
     let Some(differences) = differences else {
         return Ok(());
     };
-    differences.warn_of_other_processor();
-    differences.to_result()
+    if let Some(verdict) = differences.verdict() {
+        return verdict.to_result();
+    }
+    for obstacle in differences.describe_obstacles() {
+        warn(format_args!("the times can't be compared.\n{obstacle}"));
+    }
+    Ok(())
 }
 
 /// The name of the first flag that is given.
@@ -561,19 +601,13 @@ fn first_given(flags: &[(&'static str, bool)]) -> Option<&'static str> {
 /// Measures the codecs of the default report, or those of `--all`.
 fn measure(subject: &Subject, shows_all: bool, rounds: Option<u32>) -> CodecTimes {
     let batch = subject.batch();
-    let mut codecs = Vec::new();
-    if shows_all {
-        for variant in FormatVariant::all() {
-            codecs.push(variant.codec(batch));
-        }
-        for list in LeaseList::ALL {
-            codecs.extend(list.codecs(&Format::COMPARED, batch));
-        }
+    let mut codecs = if shows_all {
+        all_codecs(batch)
     } else {
-        codecs.extend(compared_codecs(batch));
-        if subject.is_reference() {
-            codecs.extend(LeaseList::Borrowed.codecs(&[Format::Compact], batch));
-        }
+        compared_codecs(batch)
+    };
+    if !shows_all && subject.is_reference() {
+        codecs.extend(LeaseList::Borrowed.codecs(&[Format::Compact], batch));
     }
     with_progress(|on_progress| CodecTimes::measure(batch, codecs, rounds, on_progress))
 }

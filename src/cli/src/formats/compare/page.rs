@@ -4,6 +4,7 @@ use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
 use leasehold_format::codec::Format;
 
+use crate::formats::compare::differences::Differences;
 use crate::formats::compare::results::{MeasuredBatch, Results};
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::{busy_warning, page_fault_warning};
@@ -51,7 +52,8 @@ fn size(batch: &Overview, name: &str) -> Option<f64> {
     Some(batch.times.get(name)?.bytes as f64)
 }
 
-pub(super) fn to_html(results: &Results) -> String {
+/// The page of the results. With a baseline, the verdict and the changes come first.
+pub(super) fn to_html(results: &Results, differences: Option<&Differences>) -> String {
     let mut lines = match results.batches.as_slice() {
         [MeasuredBatch { overview, .. }] => {
             let mut lines = vec![format!("{}:", overview.description)];
@@ -82,7 +84,7 @@ pub(super) fn to_html(results: &Results) -> String {
     if let Some(warning) = busy_warning(&results.rounds()) {
         lines.push(format!("Warning: {warning}"));
     }
-    let mut sections = String::new();
+    let mut sections = differences.map(Differences::html).unwrap_or_default();
     for chart in CHARTS {
         let drawing = match results.batches.as_slice() {
             [batch] => chart.bars(&batch.overview),
@@ -100,8 +102,10 @@ pub(super) fn to_html(results: &Results) -> String {
     sections += &format!(
         "<section>\n<h2>All figures</h2>\n<div class='scroll'><table class='figures'>\n{rows}</table></div>\n</section>\n"
     );
+    let verdict = differences.and_then(Differences::verdict);
     let page = Page {
         title: "leasehold compare",
+        verdict: verdict.as_ref(),
         lines: &lines,
         style: include_str!("page.css"),
         sections: &sections,

@@ -11,6 +11,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_sim::plan::batch_sizes::renewal_delta_bytes;
 use serde_json::{Value, json};
 
+use crate::formats::compare::entry::Entry;
 use crate::formats::compare::times::{
     describe_rounds, micros_json, p99_text, with_progress, with_rounds,
 };
@@ -95,22 +96,26 @@ impl RenewalComparison {
             .collect()
     }
 
-    /// The mean size and the times of a delta in each series, under its [name](delta_name).
-    pub(crate) fn measurements(&self) -> Vec<(String, Measurement)> {
-        let measurement = |series: &RenewalSeries| Measurement {
-            bytes: series.mean_delta_bytes.round() as usize,
-            encode: series.make,
-            decode: series.apply,
+    /// The mean size and the times of a delta in each series, under its [name](delta_name). If the
+    /// deltas can't be made, there is one entry without figures.
+    pub(crate) fn entries(&self) -> Vec<Entry> {
+        let Ok(series) = &self.series else {
+            let name = delta_name(0, self.snapshot_every);
+            return vec![Entry {
+                name,
+                figures: None,
+            }];
         };
-        let series = self.series.iter().flatten();
-        series
-            .map(|series| {
-                (
-                    delta_name(series.changed, self.snapshot_every),
-                    measurement(series),
-                )
-            })
-            .collect()
+        let entry = |series: &RenewalSeries| {
+            let measured = Measurement {
+                bytes: series.mean_delta_bytes.round() as usize,
+                encode: series.make,
+                decode: series.apply,
+            };
+            let name = delta_name(series.changed, self.snapshot_every);
+            Entry::new(&name, Some(&measured), series.rounds)
+        };
+        series.iter().map(entry).collect()
     }
 
     pub(crate) fn json(&self) -> Value {

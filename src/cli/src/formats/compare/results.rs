@@ -41,6 +41,8 @@ pub(super) struct MeasuredBatch {
     pub point: Point,
     pub overview: Overview,
     assumed_starts: Option<AssumedAges>,
+    /// The checksum of the leases in a sweep.
+    checksum: Option<String>,
 }
 
 impl MeasuredBatch {
@@ -86,6 +88,7 @@ impl Results {
             point: point.unwrap_or(Point::Leases(subject.batch().len() as u32)),
             overview: Overview::new(subject, times),
             assumed_starts: subject.assumed_ages(),
+            checksum: point.map(|_| subject.checksum()),
         });
     }
 
@@ -222,6 +225,7 @@ impl Results {
             for CodecResult { name, result } in &batch.overview.times.results {
                 let mut json = with_rounds(batch.overview.times.rounds, result_json(name, result));
                 json["leases"] = json!(batch.overview.leases);
+                json["leases_checksum"] = json!(batch.checksum);
                 if let Some(point) = batch.extra_column() {
                     json[point.field()] = json!(point.number());
                 }

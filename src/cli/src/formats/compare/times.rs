@@ -12,6 +12,7 @@ use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::build_info;
+use crate::formats::compare::entry::Conditions;
 use crate::output::{CommandError, Table, print, print_json, rounded_time, warn};
 
 /// Shows a progress bar while `measure` runs.
@@ -59,11 +60,13 @@ pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), Com
     Ok(())
 }
 
-/// Adds the fields `rounds`, `machine_was_busy` and `times_include_page_faults` to a JSON object.
+/// Adds the fields of the [`Conditions`] to a JSON object.
 pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
-    object["rounds"] = json!(rounds.count);
-    object["machine_was_busy"] = json!(rounds.was_busy());
-    object["times_include_page_faults"] = json!(rounds.has_page_faults);
+    if let (Some(object), Value::Object(fields)) =
+        (object.as_object_mut(), json!(Conditions::of(rounds)))
+    {
+        object.extend(fields);
+    }
     object
 }
 

@@ -38,7 +38,7 @@ use leasehold_text::time::PastTime;
 
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
-use crate::args::threshold::Threshold;
+use crate::args::threshold::{Limits, Threshold};
 use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
 use crate::output_file;
@@ -149,7 +149,7 @@ pub(crate) struct Sizes {
     baseline: Option<PathBuf>,
     /// Exit with code 1 if the stored bytes or the largest batch exceed those of the baseline by
     /// more than this, for example 5%
-    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Threshold::parse, allow_hyphen_values = true)]
+    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Limits::parse_size, allow_hyphen_values = true)]
     fail_above: Option<Threshold>,
     /// Also write an HTML page with charts and the largest batches
     #[arg(long, value_name = "FILE")]
@@ -189,9 +189,8 @@ fn parse_grouping(text: &str) -> Result<Grouping, SettingError> {
 }
 
 impl Sizes {
-    /// Whether the exit code says nothing but that the figures could be read.
-    pub(crate) const fn is_listing(&self) -> bool {
-        self.fail_above.is_none()
+    pub(crate) const fn is_gate(&self) -> bool {
+        self.fail_above.is_some()
     }
 
     pub(crate) fn run(self, files: &NamedFiles) -> Result<(), CommandError> {

@@ -1,0 +1,96 @@
+//! [`Verdict`]: the result of `--fail-above`, which `compare` and `sizes` share.
+//!
+//! A command with that flag is a *gate*. It passes only if it has compared everything, and would
+//! have seen a growth above the limit. It fails if it has found such a growth. Otherwise it can't
+//! tell, and that includes each error that keeps it from comparing.
+
+use serde::Serialize;
+
+use crate::output::CommandError;
+use crate::page::escape;
+
+/// What a gate has found. This is also the field `gate` of the JSON reports.
+#[derive(Debug, Serialize)]
+pub(crate) struct Verdict {
+    outcome: Outcome,
+    /// A sentence for each figure that has grown by more than its limit.
+    growths: Vec<String>,
+    /// A sentence for each reason why such a growth could have been missed.
+    doubts: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Passed,
+    Failed,
+    Undecided,
+}
+
+impl Verdict {
+    /// A growth fails the gate even if there are doubts about other figures.
+    pub(crate) const fn new(growths: Vec<String>, doubts: Vec<String>) -> Self {
+        let outcome = if !growths.is_empty() {
+            Outcome::Failed
+        } else if !doubts.is_empty() {
+            Outcome::Undecided
+        } else {
+            Outcome::Passed
+        };
+        Self {
+            outcome,
+            growths,
+            doubts,
+        }
+    }
+
+    const fn headline(&self) -> &'static str {
+        match self.outcome {
+            Outcome::Passed => "Passed: nothing has grown by more than --fail-above allows.",
+            Outcome::Failed => "Failed: a figure has grown by more than --fail-above allows.",
+            Outcome::Undecided => {
+                "Can't tell whether a figure has grown by more than --fail-above."
+            }
+        }
+    }
+
+    fn reasons(&self) -> impl Iterator<Item = &str> {
+        self.growths.iter().chain(&self.doubts).map(String::as_str)
+    }
+
+    /// The last line of a text report. The reasons are in the [error](Self::to_result).
+    pub(crate) fn text(&self) -> String {
+        format!("{}\n", self.headline())
+    }
+
+    /// The box with which a page begins.
+    pub(crate) fn html(&self) -> String {
+        let class = match self.outcome {
+            Outcome::Passed => "passed",
+            Outcome::Failed => "failed",
+            Outcome::Undecided => "undecided",
+        };
+        let reasons = self
+            .reasons()
+            .map(|reason| format!("<p>{}</p>\n", escape(reason)));
+        format!(
+            "<div id='gate' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
+            self.headline(),
+            reasons.collect::<String>()
+        )
+    }
+
+    /// Gives the exit code, and the reasons for standard error.
+    pub(crate) fn to_result(&self) -> Result<(), CommandError> {
+        let reasons = self.reasons().collect::<Vec<_>>().join("\n");
+        match self.outcome {
+            Outcome::Passed => Ok(()),
+            Outcome::Failed => Err(CommandError::AboveLimit(format!(
+                "worse than the baseline by more than --fail-above allows:\n{reasons}"
+            ))),
+            Outcome::Undecided => Err(CommandError::Undecided(format!(
+                "can't tell whether a figure has grown by more than --fail-above:\n{reasons}"
+            ))),
+        }
+    }
+}
