@@ -40,10 +40,17 @@ fn published_charts_have_the_colours_of_the_light_theme() {
 #[test]
 fn grafana_has_the_colours_of_the_dark_theme() {
     let grafana: Value = include_str!("../../docs/grafana.json").parse().unwrap();
-    let mut panels = grafana["panels"].as_array().unwrap().iter();
-    let panel = panels
-        .find(|panel| panel["title"] == "Size of a batch by format")
-        .unwrap();
+    for title in [
+        "Size of a batch by format",
+        "Time to encode a batch by format",
+        "Time to decode a batch by format",
+    ] {
+        let mut panels = grafana["panels"].as_array().unwrap().iter();
+        assert_has_dark_colours(panels.find(|panel| panel["title"] == title).unwrap());
+    }
+}
+
+fn assert_has_dark_colours(panel: &Value) {
     for (index, format) in Format::COMPARED.into_iter().enumerate() {
         let rule = &panel["fieldConfig"]["overrides"][index];
         assert_eq!(rule["matcher"]["options"], format.name());

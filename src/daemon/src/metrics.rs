@@ -32,6 +32,16 @@ const LATENESS_BUCKETS: [f64; 11] = [
 /// Buckets of `lag`, seconds.
 const LAG_BUCKETS: [f64; 9] = [0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.25, 1.0, 5.0];
 
+/// Buckets of `encode_time` and `decode_time`, seconds: 1, 1.5, 2, 3, 4, 6 µs and so on, up to
+/// about 4 s. The steps are small, so that a quantile shows when a codec has become slower by half.
+fn codec_buckets() -> impl Iterator<Item = f64> {
+    let powers = (0..22).map(|exponent| f64::from(1_u32 << exponent));
+    let micros = powers.flat_map(|power| [1.5 * power, 2.0 * power]);
+    std::iter::once(1.0)
+        .chain(micros)
+        .map(|micros| micros / 1e6)
+}
+
 /// Counters and histograms. Clones share them. Histograms are in seconds of real time, unless they
 /// say cluster time.
 #[derive(Clone, Debug)]
@@ -114,9 +124,9 @@ impl Default for Metrics {
             naive_bytes: Counter::default(),
             last_bytes: Gauge::default(),
             largest_bytes: Gauge::default(),
-            encode_time: duration(),
+            encode_time: Histogram::new(codec_buckets()),
             store_time: duration(),
-            decode_time: duration(),
+            decode_time: Histogram::new(codec_buckets()),
             watch_latency: duration(),
             margin: Histogram::new(MARGIN_BUCKETS),
             lateness: Histogram::new(LATENESS_BUCKETS),
@@ -201,4 +211,22 @@ impl Metrics {
 
 pub(crate) fn observe(histogram: &Histogram, time: Duration) {
     histogram.observe(time.as_secs_f64());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codec_buckets_have_small_steps_and_include_the_powers_of_4() {
+        let buckets: Vec<_> = codec_buckets().collect();
+        for pair in buckets.windows(2) {
+            assert!((1.3..1.501).contains(&(pair[1] / pair[0])), "{pair:?}");
+            assert!(pair[1].to_string().len() <= 9, "{pair:?}");
+        }
+        // Queries can name these bounds in the label `le`.
+        for bound in exponential_buckets(1e-6, 4.0, 12) {
+            assert!(buckets.contains(&bound), "{bound}");
+        }
+    }
 }
