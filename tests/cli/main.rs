@@ -78,6 +78,7 @@ mod releases;
 mod replay;
 mod run;
 mod sizes;
+mod sizes_baseline;
 mod sizes_peaks;
 #[cfg(feature = "etcd")]
 mod store_bench;

@@ -1,4 +1,4 @@
-//! `leasehold sizes` names the largest batches and their causes, and compares two runs.
+//! `leasehold sizes` names the largest batches and their causes.
 
 use std::fs;
 use std::path::Path;
@@ -14,17 +14,17 @@ use crate::support::reports::assert_fits_80_columns;
 const RUN: &str = "run --tables 40 --speed max --listen 127.0.0.1:0 --retain 1m";
 
 /// Runs a simulation in the directory `data`.
-fn run(folder: &Path, data: &str, flags: &str) {
+pub(crate) fn run(folder: &Path, data: &str, flags: &str) {
     leasehold(folder, &format!("{RUN} --data {data} {flags}")).expect_code(0);
 }
 
-fn folder_with_short_retention() -> TempDir {
+pub(crate) fn folder_with_short_retention() -> TempDir {
     let folder = folder();
     fs::write(folder.path().join("short.toml"), "retain-sizes = '1m'").unwrap();
     folder
 }
 
-fn sizes(folder: &TempDir, flags: &str) -> Value {
+pub(crate) fn sizes(folder: &TempDir, flags: &str) -> Value {
     json_of(folder, 0, &format!("sizes {flags} --json"))
 }
 
@@ -167,84 +167,6 @@ fn range_combines_with_each_listing() {
 }
 
 #[test]
-fn baseline_is_aligned_by_elapsed_time_in_each_of_its_forms() {
-    let folder = folder();
-    run(folder.path(), "before", "--for 6m");
-    run(
-        folder.path(),
-        "after",
-        "--for 8m --do create-tables+count+8+at+4m10s",
-    );
-    for (file, flags) in [("rows.json", ""), ("buckets.json", "--by 10s")] {
-        let saved = stdout_of(&folder, 0, &format!("sizes --data before {flags} --json"));
-        fs::write(folder.path().join(file), saved).unwrap();
-    }
-    let before = sizes(&folder, "--data before")["summary"].clone();
-    for baseline in ["before", "rows.json", "buckets.json"] {
-        let compared = sizes(
-            &folder,
-            &format!("--data after --baseline {baseline} --by 2m"),
-        );
-        assert_eq!(compared["baseline"]["stored_bytes"], before["stored_bytes"]);
-        assert_eq!(compared["baseline"]["median_bytes"], before["median_bytes"]);
-        let intervals = compared["intervals"].as_array().unwrap();
-        let is_equal = |interval: &Value| {
-            interval["baseline"]["record_bytes"] == interval["current"]["record_bytes"]
-        };
-        let equal: Vec<_> = intervals.iter().map(is_equal).collect();
-        assert_eq!((equal[0], equal.last()), (true, Some(&false)), "{compared}");
-        assert!(
-            intervals
-                .iter()
-                .all(|interval| interval["baseline"]["is_estimate"] == false)
-        );
-
-        let command = format!("sizes --data after --baseline {baseline}");
-        assert_fits_80_columns(&stdout_of(
-            &folder,
-            0,
-            &format!("{command} --fail-above 50%"),
-        ));
-        let error = stderr_of(&folder, 1, &format!("{command} --fail-above 15"));
-        assert!(
-            error.contains("the largest batch (+") && !error.contains("stored"),
-            "{error}"
-        );
-        stdout_of(&folder, 0, &format!("{command} --until 4m --fail-above 1"));
-    }
-    stdout_of(
-        &folder,
-        0,
-        "sizes --data before --baseline after --fail-above 1",
-    );
-}
-
-#[test]
-fn baseline_is_not_judged_by_a_share_of_a_sum_that_has_a_later_peak() {
-    let folder = folder_with_short_retention();
-    run(
-        folder.path(),
-        "long",
-        "--for 70m --config short.toml --do create-tables+count+400+at+36m",
-    );
-    run(folder.path(), "half", "--for 35m");
-    run(folder.path(), "short", "--for 20s");
-    for flags in ["--data long --baseline half", "--data half --baseline long"] {
-        let compared = sizes(&folder, &format!("{flags} --fail-above 2%"));
-        for figure in ["batches", "record_bytes", "largest_bytes"] {
-            let [old, new] =
-                ["baseline", "current"].map(|run| compared[run][figure].as_f64().unwrap());
-            assert!((new / old - 1.0).abs() < 0.01, "{figure}: {compared}");
-        }
-        assert!(compared["to_ms"].as_u64() > Some(24 * 60_000), "{compared}");
-    }
-    let saved = stdout_of(&folder, 0, "sizes --data long --by 10000d --json");
-    fs::write(folder.path().join("one-sum.json"), saved).unwrap();
-    let error = stderr_of(&folder, 2, "sizes --data short --baseline one-sum.json");
-    assert!(error.contains("can't be compared"), "{error}");
-}
-
-#[test]
 fn replaced_leases_do_not_get_the_reason_of_others_that_are_ending() {
     let folder = folder();
     run(
@@ -277,29 +199,6 @@ fn replaced_leases_do_not_get_the_reason_of_others_that_are_ending() {
         !first_with("replaced").contains("balance"),
         "{explanations:#?}"
     );
-}
-
-#[test]
-fn unusable_baseline_gets_an_error_that_says_why() {
-    let folder = folder();
-    run(folder.path(), "short", "--for 10s");
-    run(folder.path(), "long", "--for 30m --format columnar");
-    let tables = stdout_of(&folder, 0, "sizes --data short --by table --json");
-    fs::write(folder.path().join("tables.json"), tables).unwrap();
-    for (flags, expected) in [
-        (
-            "--baseline tables.json",
-            "tables.json is not the output of `leasehold sizes --json`",
-        ),
-        ("--baseline missing", "missing: "),
-        ("--baseline short --since 1m", "no elapsed time in common"),
-        ("--baseline long --by 1s", "at most 1,000 intervals"),
-        ("--fail-above 5", "--baseline"),
-        ("--baseline short --by table", "those of one batch"),
-    ] {
-        let error = stderr_of(&folder, 2, &format!("sizes --data long {flags}"));
-        assert!(error.contains(expected), "{flags}: {error}");
-    }
 }
 
 /// Writes `sizes.html` for a run in which a node with the name `<b>x` crashes.

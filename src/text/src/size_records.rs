@@ -172,6 +172,8 @@ pub fn write_json_elements(
 pub struct SavedSizes {
     /// The size records, if the document lists them. They lack the batches that were merged.
     pub rows: Option<Vec<SizeRecord>>,
+    /// The buckets of the batches that `rows` lacks. Releases up to 0.7.0 don't print them.
+    pub merged_buckets: Option<Vec<SizeBucket>>,
     /// The buckets, if the document lists them instead.
     pub buckets: Option<Vec<SizeBucket>>,
     /// The sums of all batches.
@@ -195,7 +197,8 @@ impl SavedSizes {
             (None, Some(buckets)) => buckets.is_sorted_by_key(|bucket| bucket.from),
             (None, None) => return Err(Error::custom("it has neither `rows` nor `buckets`")),
         };
-        if is_sorted {
+        let merged = saved.merged_buckets.as_deref().unwrap_or_default();
+        if is_sorted && merged.is_sorted_by_key(|bucket| bucket.from) {
             Ok(saved)
         } else {
             Err(Error::custom("its batches are not in the order of time"))

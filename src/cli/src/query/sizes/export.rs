@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use leasehold_daemon::server::api::Formats;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::SizeReport;
+use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
 use leasehold_text::size_records;
 use serde::Serialize;
 
@@ -40,10 +40,12 @@ impl RowExport {
         })
     }
 
-    /// Ends the document. JSON also gets the summary of `report`, and the result of `formats`.
+    /// Ends the document. JSON also gets the buckets of the merged batches, the summary of
+    /// `report`, and the result of `formats`.
     pub(super) fn finish(
         self,
         report: &SizeReport,
+        merged_buckets: &[SizeBucket],
         formats: impl FnOnce() -> Option<Formats>,
     ) -> Result<(), CommandError> {
         if !self.is_json {
@@ -52,6 +54,10 @@ impl RowExport {
         let formats = formats();
         print_with(|out| {
             write!(out, "\n]")?;
+            if !merged_buckets.is_empty() {
+                write!(out, ",\"merged_buckets\":")?;
+                write_json_array(out, merged_buckets)?;
+            }
             write_json_end(out, report, formats.as_ref())
         })
     }

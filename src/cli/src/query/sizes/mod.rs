@@ -39,12 +39,14 @@ use leasehold_text::time::PastTime;
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
 use crate::args::threshold::{Limits, Threshold};
+use crate::gate::Verdict;
 use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
 use crate::output_file;
 use crate::query::range::TimeRangeArgs;
 use crate::query::sizes::baseline::Comparison;
 use crate::query::sizes::baseline::run::Run;
+use crate::query::sizes::baseline::runs::{Runs, nothing_to_compare};
 use crate::query::sizes::export::{RowExport, write_report_json};
 use crate::query::{Source, SourceArgs};
 
@@ -145,13 +147,16 @@ pub(crate) struct Sizes {
     largest: Option<u64>,
     /// Compare with another run: its data directory, or a file that --json has printed. The runs
     /// are aligned by the time since their first batches
-    #[arg(long, value_name = "DIR|FILE", conflicts_with_all = ["largest", "html", "wide"])]
+    #[arg(long, value_name = "DIR|FILE", conflicts_with_all = ["largest", "wide"])]
     baseline: Option<PathBuf>,
     /// Exit with code 1 if the stored bytes or the largest batch exceed those of the baseline by
-    /// more than this, for example 5%
+    /// more than this, for example 5%. Exit with code 2 if the command can't tell, for example
+    /// because the runs differ in length or only one of them was stopped. To check a part of the
+    /// time that both runs have, give --since or --until
     #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Limits::parse_size, allow_hyphen_values = true)]
     fail_above: Option<Threshold>,
-    /// Also write an HTML page with charts and the largest batches
+    /// Also write an HTML page with charts and the largest batches. With --baseline, the page
+    /// shows the result of --fail-above and both runs
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Let --html replace an existing file
@@ -206,13 +211,14 @@ impl Sizes {
             self.range.resolve(newest_time(&source)?)?
         };
         let range = SizeRequest::between(since, until);
+        if let Some(baseline) = &self.baseline {
+            return self.print_comparison(baseline, source, range);
+        }
         if let Some(file) = &self.html {
             self.write_page(file, &source, range)?;
         }
         if is_by_table {
             self.print_by_table(&source, range)
-        } else if let Some(baseline) = &self.baseline {
-            self.print_comparison(baseline, source, range)
         } else if let Some(count) = self.last {
             self.print_last(&source, count as usize, range)
         } else if let Some(count) = self.largest {
@@ -297,24 +303,17 @@ impl Sizes {
         let baseline = Run::open(path)?.ok_or_else(|| {
             CommandError::Usage(format!("--baseline {} has no batches", path.display()))
         })?;
-        let current = Run::of_store(source, range.since, range.until)?.ok_or_else(|| {
-            CommandError::Usage(
-                "no batch is stored in this range, so there is nothing to compare".to_owned(),
-            )
-        })?;
-        for (name, run) in [("the baseline", &baseline), ("this run", &current)] {
-            if run.is_incomplete {
-                warn(format_args!(
-                    "the figures of {name} lack batches whose size records were damaged"
-                ));
-            }
-        }
+        let current = Run::of_store(source)?.ok_or_else(nothing_to_compare)?;
         let comparison = Comparison::of(
-            &baseline,
-            &current,
+            &Runs::new(baseline, current, range.since, range.until)?,
             self.width(),
             self.max_rows().max(MAX_INTERVALS),
+            self.fail_above,
         )?;
+        let written = self.html.as_ref().map_or(Ok(()), |file| {
+            let page = baseline::page::to_html(&comparison);
+            output_file::write(file, page.as_bytes(), self.force)
+        });
         let printed = print_with(|out| {
             if self.json {
                 write_json(out, &comparison)
@@ -324,10 +323,14 @@ impl Sizes {
                 baseline::text::write_text(out, &comparison)
             }
         });
-        if let Some(threshold) = self.fail_above {
-            comparison.check(threshold)?;
+        let judged = comparison.gate.as_ref().map_or(Ok(()), Verdict::to_result);
+        match (judged, written) {
+            (Err(verdict), Err(error)) => {
+                warn(error.message());
+                Err(verdict)
+            }
+            (judged, written) => judged.and(written).and(printed),
         }
-        printed
     }
 
     fn print_largest(
@@ -440,7 +443,7 @@ impl Sizes {
                 merged: None,
                 ..report.clone()
             };
-            export.finish(&report, || format_sizes(source))?;
+            export.finish(&report, &[], || format_sizes(source))?;
         }
         self.print_damage(report.damaged)
     }
@@ -487,6 +490,7 @@ impl Sizes {
             })?;
             return self.print_row_table(source, &rows, summary);
         }
+        let merged_buckets = source.merged_buckets(report.merged.filter(|_| self.json))?;
         let mut export = RowExport::begin(self.json)?;
         source.for_each_size_page(since, until, |page| export.write(&page))?;
         let merged = report.merged.map_or(0, |merged| merged.batches);
@@ -503,7 +507,7 @@ impl Sizes {
         if let Some(merged) = report.merged.filter(|_| self.csv) {
             warn_of_merged_rows(merged);
         }
-        export.finish(report, || format_sizes(source))
+        export.finish(report, &merged_buckets, || format_sizes(source))
     }
 
     fn print_row_table(

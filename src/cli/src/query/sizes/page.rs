@@ -24,7 +24,7 @@ pub(super) const MAX_BUCKETS: u64 = 200;
 pub(super) const LISTED_BATCHES: usize = 10;
 
 /// The most steps between the ticks of a vertical axis.
-const MAX_STEPS: f64 = 5.0;
+pub(super) const MAX_STEPS: f64 = 5.0;
 
 /// Makes the page of a report that has at least one batch, and lists up to `listed` of them.
 pub(super) fn to_html(report: &SizeReport, listed: usize, ages: Option<AssumedAges>) -> String {
@@ -66,7 +66,7 @@ pub(super) fn to_html(report: &SizeReport, listed: usize, ages: Option<AssumedAg
     page.to_html()
 }
 
-fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
+pub(super) fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
     let caption = escape(caption);
     format!("<section class='{class}'>\n<h2>{title}</h2>\n<p>{caption}</p>\n{body}</section>\n")
 }

@@ -8,12 +8,14 @@ use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
 use leasehold_daemon::server::api::sizes::SizesQuery;
 use leasehold_daemon::status::Status;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::records;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::sizes::{BucketWidth, SizeReport, SizeRequest};
+use leasehold_metadata::records::sizes::{
+    BucketWidth, MAX_BUCKETS, MergedRange, SizeBucket, SizeReport, SizeRequest,
+};
 use leasehold_text::time::PastTime;
 
 use crate::output::CommandError;
@@ -34,6 +36,21 @@ impl Source {
             max_buckets,
             largest: NonZero::new(request.largest),
         })
+    }
+
+    /// The sums of the `merged` batches, in buckets that are as short as possible.
+    pub(super) fn merged_buckets(
+        &self,
+        merged: Option<MergedRange>,
+    ) -> Result<Vec<SizeBucket>, CommandError> {
+        let Some(merged) = merged else {
+            return Ok(Vec::new());
+        };
+        let report = self.size_report(SizeRequest {
+            width: BucketWidth::ForCount(MAX_BUCKETS),
+            ..SizeRequest::between(merged.first_time, Some(merged.last_time + MILLISECOND))
+        })?;
+        Ok(report.buckets)
     }
 
     /// The ages that an import has made up for the leases of the cluster. `None` also if that can't

@@ -1,7 +1,12 @@
 //! `leasehold sizes --baseline`: compares two runs over the elapsed time that both have.
 
+pub(super) mod page;
 pub(super) mod run;
+pub(super) mod runs;
+mod spans;
+mod stops;
 pub(super) mod text;
+mod verdict;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,10 +16,13 @@ use leasehold_metadata::records::sizes::round_width;
 use serde::Serialize;
 
 use crate::args::threshold::Threshold;
+use crate::gate::Verdict;
 use crate::output::{CommandError, count, warn};
-use crate::query::sizes::baseline::run::{Distribution, Figures, Run};
+use crate::query::sizes::baseline::run::{Distribution, Run};
+use crate::query::sizes::baseline::runs::Runs;
+use crate::query::sizes::baseline::spans::Figures;
 
-/// Maximum number of intervals, because each takes a query of both stores.
+/// Maximum number of intervals in a comparison.
 const MAX_INTERVALS: u64 = 1_000;
 
 /// Two runs side by side. This is also the JSON document.
@@ -26,6 +34,12 @@ pub(crate) struct Comparison {
     /// The elapsed times of the baseline and of this run, including those that were not compared.
     #[serde(skip)]
     periods: [Range<Duration>; 2],
+    /// Sentences about stops that only one of the runs has.
+    #[serde(skip)]
+    stops: Vec<String>,
+    /// The result of `--fail-above`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) gate: Option<Verdict>,
 }
 
 /// The figures of both runs from one elapsed time until before another.
@@ -49,29 +63,28 @@ struct Totals {
 
 impl Comparison {
     /// Compares two runs in intervals of `width`, or else in at most `max_intervals` round ones.
+    /// `limit` is the value of `--fail-above`.
     pub(super) fn of(
-        baseline: &Run,
-        current: &Run,
+        runs: &Runs,
         width: Option<Duration>,
         max_intervals: u64,
+        limit: Option<Threshold>,
     ) -> Result<Self, CommandError> {
-        let from = baseline.period.start.max(current.period.start);
-        let to = baseline.period.end.min(current.period.end);
-        if from >= to {
-            return Err(CommandError::Usage(format!(
-                "the runs have no elapsed time in common: the baseline has {}, and this range has \
-                 {}. Choose another range, or a longer baseline",
-                describe_period(&baseline.period),
-                describe_period(&current.period)
-            )));
-        }
-        let mut period = from..to;
-        for run in [baseline, current] {
-            period = run.usable_part(period)?;
-            if period.is_empty() {
-                return Err(too_coarse(&(from..to)));
+        let (baseline, current) = (&runs.baseline, &runs.current);
+        for (name, run) in runs.named() {
+            if runs.is_damaged(run) {
+                warn(format_args!(
+                    "the figures of {name} lack batches whose size records were damaged"
+                ));
             }
         }
+        // Rough figures are good enough if even their worst case is within the limit.
+        let period =
+            if limit.is_some_and(|limit| verdict::rules_out_growth(runs, &runs.common, limit)) {
+                runs.common.clone()
+            } else {
+                usable_period(runs)?
+            };
         let (from, to) = (period.start, period.end);
         let width = width.unwrap_or_else(|| round_width(to - from, max_intervals));
         if (to - from).millis().div_ceil(width.millis()) > MAX_INTERVALS {
@@ -93,62 +106,49 @@ impl Comparison {
             baseline: totals(baseline)?,
             current: totals(current)?,
         };
-        // The edges that suit this run can divide a bucket of the baseline.
-        if total.baseline.figures.are_rough() {
-            return Err(too_coarse(&period));
-        }
         let mut intervals = Vec::new();
         let mut start = from;
         while start < to {
-            // An interval ends where a bucket of the baseline ends, so that its figures are exact.
-            let end = baseline
-                .next_edge(start.saturating_add(width).min(to))
-                .min(to);
+            let mut end = start.saturating_add(width).min(to);
+            if baseline.is_saved() {
+                // An interval ends where a saved bucket ends, so that its figures are exact.
+                end = baseline.next_edge(end).min(to);
+            }
             intervals.push(Interval {
                 from: start,
                 to: end,
-                baseline: baseline.figures(&(start..end))?,
-                current: current.figures(&(start..end))?,
+                baseline: baseline.figures(&(start..end)),
+                current: current.figures(&(start..end)),
             });
             start = end;
         }
+        let stops = runs.unmatched_stops().into_iter();
         Ok(Self {
             total,
             intervals,
             periods: [baseline.period.clone(), current.period.clone()],
+            stops: stops
+                .map(|(name, stop)| verdict::describe_stop(name, &stop.period, stop.length))
+                .collect(),
+            gate: limit.map(|limit| verdict::judge(runs, &period, limit)),
         })
     }
+}
 
-    /// Fails if the stored bytes or the largest batch have grown by more than `threshold`.
-    pub(super) fn check(&self, threshold: Threshold) -> Result<(), CommandError> {
-        let (old, new) = (self.total.baseline.figures, self.total.current.figures);
-        let figures = [
-            (
-                "the stored bytes",
-                Some((old.stored_bytes, new.stored_bytes)),
-            ),
-            (
-                "the largest batch",
-                old.largest_bytes.zip(new.largest_bytes),
-            ),
-        ];
-        if old.largest_bytes.is_none() || new.largest_bytes.is_none() {
-            warn("the largest batch of this time is not known for both runs, so it is not checked");
+/// The common time of the runs, without the sums at its ends that would make its figures rough.
+fn usable_period(runs: &Runs) -> Result<Range<Duration>, CommandError> {
+    let mut period = runs.common.clone();
+    for (_, run) in runs.named() {
+        period = run.usable_part(period);
+        if period.is_empty() {
+            return Err(too_coarse(&runs.common));
         }
-        let exceeded = figures.into_iter().filter_map(|(name, values)| {
-            let (old, new) = values?;
-            let is_exceeded = threshold.is_exceeded_by(old as f64, new as f64);
-            is_exceeded.then(|| format!("{name} ({})", text::change(Some(old), Some(new))))
-        });
-        let exceeded: Vec<_> = exceeded.collect();
-        if exceeded.is_empty() {
-            return Ok(());
-        }
-        Err(CommandError::Failed(format!(
-            "{} grew by more than {threshold}",
-            exceeded.join(" and ")
-        )))
     }
+    // The edges that suit this run can divide a sum of the baseline, so that nothing is gained.
+    if runs.baseline.figures(&period).are_rough() {
+        period = runs.common.clone();
+    }
+    Ok(period)
 }
 
 fn too_coarse(period: &Range<Duration>) -> CommandError {

@@ -1,7 +1,8 @@
 //! [`Run`]: one side of a comparison, which is a store or a saved `sizes --json`.
 //!
 //! Two runs have different clocks, so their batches are matched by *elapsed time*, which counts
-//! from the first batch that the cluster has stored.
+//! from the first batch that the cluster has stored. A run is read once, so an interval takes no
+//! query.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,63 +11,36 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::records::sizes::{BucketWidth, SizeBucket, SizeRequest, SizeSummary};
+use leasehold_metadata::records::sizes::{DamagedRange, SizeRequest, SizeSummary};
 use leasehold_stores::sled::is_store;
 use leasehold_text::size_records::SavedSizes;
 use serde::Serialize;
 
 use crate::baseline_file;
 use crate::output::CommandError;
+use crate::query::sizes::baseline::spans::{self, Bounds, Figures, MAX_ERROR, Span};
+use crate::query::sizes::baseline::stops::{self, Stop};
 use crate::query::{Source, open_data};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// A store is asked for up to this many buckets, so that only a small part of them reaches beyond
-/// a period.
-const BUCKETS_PER_QUERY: u64 = 1_000;
-
-/// The largest error with which the totals of two runs are compared, as a share of their batches,
-/// their bytes or their time.
-const MAX_ERROR: f64 = 0.01;
 
 pub(crate) struct Run {
     /// The time of the first batch of the cluster.
     start: ClusterTime,
     /// The elapsed time for which the run has batches.
-    pub period: Range<Duration>,
-    /// Whether some size records are damaged, so that the figures lack their batches.
-    pub is_incomplete: bool,
+    pub(super) period: Range<Duration>,
+    /// An elapsed time that contains all damaged size records.
+    pub(super) damaged: Option<Range<Duration>>,
+    pub(super) renewal_interval: Duration,
+    pub(super) stops: Vec<Stop>,
+    spans: Vec<Span>,
     data: RunData,
 }
 
 #[allow(clippy::large_enum_variant, reason = "a comparison has only two runs")]
 enum RunData {
     Store(Source),
-    Saved(SavedSizes, Vec<Span>),
-}
-
-/// The figures of a run in a period.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Figures {
-    pub batches: u64,
-    pub stored_bytes: u64,
-    pub record_bytes: u64,
-    pub bookkeeping_bytes: u64,
-    pub naive_bytes: u64,
-    pub largest_bytes: Option<u64>,
-    /// Whether these figures are estimates, because an end of the period is inside a bucket.
-    pub is_estimate: bool,
-    /// The stored bytes of the buckets that an end of the period divides. Any part of them can be
-    /// inside it.
-    #[serde(skip)]
-    uncertain_bytes: u64,
-}
-
-impl Figures {
-    /// Whether the figures can be off by more than [`MAX_ERROR`].
-    pub(super) fn are_rough(&self) -> bool {
-        self.uncertain_bytes as f64 > MAX_ERROR * self.stored_bytes as f64
-    }
+    Saved(SavedSizes),
 }
 
 /// The figures of a period that don't follow from sums.
@@ -80,26 +54,58 @@ pub(super) struct Distribution {
 }
 
 impl Run {
-    /// The batches of a store in a range of cluster time. `None` if there are none.
-    pub(crate) fn of_store(
-        source: Source,
-        since: ClusterTime,
-        until: Option<ClusterTime>,
-    ) -> Result<Option<Self>, CommandError> {
-        let report = source.size_report(SizeRequest::between(since, until))?;
+    /// `None` if the run has no batches.
+    fn new(
+        spans: Vec<Span>,
+        summary: &SizeSummary,
+        start: Option<ClusterTime>,
+        damaged: Option<DamagedRange>,
+        data: RunData,
+    ) -> Option<Self> {
+        let times = times_of(summary)?;
+        let start = start.unwrap_or(times.start);
+        let renewal_interval = stops::renewal_interval(&spans, summary, times.end - times.start);
+        Some(Self {
+            start,
+            period: times.start - start..times.end - start,
+            damaged: damaged.map(|damaged| damaged.from - start..damaged.to - start),
+            renewal_interval,
+            stops: stops::find(&spans, summary, start, renewal_interval),
+            spans,
+            data,
+        })
+    }
+
+    /// The batches of a store. `None` if there are none.
+    pub(crate) fn of_store(source: Source) -> Result<Option<Self>, CommandError> {
+        // An instance goes on storing and merging. If the rows are read first, the buckets have all
+        // that it merges in the meantime.
+        let mut rows = Vec::new();
+        source.for_each_size_page(ClusterTime::ZERO, None, |page| {
+            rows.extend(page.iter().map(Span::of_row));
+            Ok(())
+        })?;
+        let until = rows.last().map(|row| row.times.end);
+        let mut report = source.size_report(SizeRequest::between(ClusterTime::ZERO, None))?;
+        if until.is_some() && report.summary.last_time >= until {
+            report = source.size_report(SizeRequest::between(ClusterTime::ZERO, until))?;
+        }
         let Some(times) = times_of(&report.summary) else {
             return Ok(None);
         };
-        let start = report.start.unwrap_or(times.start);
-        // Merged size records can reach beyond the range.
-        let first = times.start.max(since);
-        let end = times.end.min(until.unwrap_or(ClusterTime::MAX));
-        Ok(Some(Self {
-            start,
-            period: first - start..end - start,
-            is_incomplete: report.damaged.is_some(),
-            data: RunData::Store(source),
-        }))
+        if let Some(merged) = report.merged {
+            rows.retain(|row| row.times.start > merged.last_time);
+        }
+        let buckets = source.merged_buckets(report.merged)?;
+        let spans = spans::join(&buckets, rows, &report.summary, &times);
+        let data = RunData::Store(source);
+        Ok(Self::new(
+            spans,
+            &report.summary,
+            report.start,
+            report.damaged,
+            data,
+        ))
     }
 
     /// Opens a data directory, or reads a saved `sizes --json`. `None` if it has no batches.
@@ -111,11 +117,7 @@ impl Run {
                     path.display()
                 )));
             }
-            return Self::of_store(
-                open_data(path).map_err(baseline_file::unusable)?,
-                ClusterTime::ZERO,
-                None,
-            );
+            return Self::of_store(open_data(path).map_err(baseline_file::unusable)?);
         }
         let saved = baseline_file::read(path, SavedSizes::parse, |why| {
             CommandError::Usage(format!(
@@ -127,53 +129,104 @@ impl Run {
         let Some(times) = times_of(&saved.summary) else {
             return Ok(None);
         };
-        let start = saved.start.unwrap_or(times.start);
-        let spans = spans_of_saved(&saved, &times);
-        Ok(Some(Self {
+        let (buckets, rows) = match &saved.rows {
+            Some(rows) => (
+                &saved.merged_buckets,
+                rows.iter().map(Span::of_row).collect(),
+            ),
+            None => (&saved.buckets, Vec::new()),
+        };
+        let buckets = buckets.as_deref().unwrap_or_default();
+        let spans = spans::join(buckets, rows, &saved.summary, &times);
+        let (summary, start, damaged) = (saved.summary.clone(), saved.start, saved.damaged);
+        Ok(Self::new(
+            spans,
+            &summary,
             start,
-            period: times.start - start..times.end - start,
-            is_incomplete: saved.damaged.is_some(),
-            data: RunData::Saved(saved, spans),
-        }))
+            damaged,
+            RunData::Saved(saved),
+        ))
     }
 
-    /// The first elapsed time from `elapsed` on at which the figures of a saved run can be divided
-    /// exactly.
-    pub(super) fn next_edge(&self, elapsed: Duration) -> Duration {
-        let RunData::Saved(_, spans) = &self.data else {
-            return elapsed;
-        };
+    pub(super) const fn is_saved(&self) -> bool {
+        matches!(self.data, RunData::Saved(_))
+    }
+
+    pub(super) fn elapsed(&self, time: ClusterTime) -> Duration {
+        time - self.start
+    }
+
+    /// The index of the first span that ends after an elapsed time.
+    fn index_at(&self, elapsed: Duration) -> usize {
         let time = self.start + elapsed;
-        match spans.get(spans.partition_point(|span| span.times.end <= time)) {
-            Some(span) if span.times.start < time => span.times.end - self.start,
-            _ => elapsed,
+        self.spans.partition_point(|span| span.times.end <= time)
+    }
+
+    /// The elapsed time of the first batch from `elapsed` on. `None` if that is part of a sum.
+    pub(super) fn batch_from(&self, elapsed: Duration) -> Option<Duration> {
+        let span = self.spans.get(self.index_at(elapsed))?;
+        span.single.map(|_| span.times.start - self.start)
+    }
+
+    /// The elapsed time of the last batch before `elapsed`. `None` if that is part of a sum.
+    pub(super) fn batch_before(&self, elapsed: Duration) -> Option<Duration> {
+        let span = self.spans.get(self.index_at(elapsed).checked_sub(1)?)?;
+        span.single.map(|_| span.times.start - self.start)
+    }
+
+    pub(super) fn has_batches_in(&self, period: &Range<Duration>) -> bool {
+        let first = self.spans.get(self.index_at(period.start));
+        first.is_some_and(|span| span.times.start < self.start + period.end)
+    }
+
+    /// The elapsed time of the sum that has batches both before and after `elapsed`.
+    fn sum_divided_at(&self, elapsed: Duration) -> Option<Range<Duration>> {
+        let span = self.spans.get(self.index_at(elapsed))?;
+        let period = span.times.start - self.start..span.times.end - self.start;
+        (period.start < elapsed && elapsed < period.end).then_some(period)
+    }
+
+    /// The first elapsed time from `elapsed` on at which the figures can be divided exactly.
+    pub(super) fn next_edge(&self, elapsed: Duration) -> Duration {
+        self.sum_divided_at(elapsed).map_or(elapsed, |sum| sum.end)
+    }
+
+    /// For how many seconds of `period` the cluster was running. The bounds are above zero.
+    pub(super) fn running_seconds(&self, period: &Range<Duration>) -> Bounds {
+        let length = period.end.saturating_sub(period.start).as_secs_f64();
+        // The cluster runs for a while after its last batch.
+        let ended = period
+            .end
+            .saturating_sub(self.period.end + self.renewal_interval / 2);
+        let mut bounds = Bounds {
+            low: length - ended.as_secs_f64(),
+            high: length,
+        };
+        let stops = self.stops.iter();
+        for stop in stops.filter(|stop| stop.is_noticeable(self.renewal_interval)) {
+            let stopped = stop.length_in(period);
+            bounds.low -= stopped.end.as_secs_f64();
+            bounds.high -= stopped.start.as_secs_f64();
+        }
+        let least = MILLISECOND.as_secs_f64();
+        Bounds {
+            low: bounds.low.max(least),
+            high: bounds.high.max(least),
         }
     }
 
     /// Returns `period`. If its figures would be [rough](Figures::are_rough), returns the longest
     /// part of it that divides no bucket instead, which can be empty.
-    pub(super) fn usable_part(
-        &self,
-        period: Range<Duration>,
-    ) -> Result<Range<Duration>, CommandError> {
-        let times = self.times(&period);
-        let (spans, _) = self.read(&times)?;
-        if !add_up(&spans, &times).are_rough() {
-            return Ok(period);
+    pub(super) fn usable_part(&self, period: Range<Duration>) -> Range<Duration> {
+        if !self.figures(&period).are_rough() {
+            return period;
         }
-        let divided_at = |time| {
-            spans
-                .iter()
-                .find(|span| span.times.start < time && time < span.times.end)
-        };
-        let start = divided_at(times.start).map_or(times.start, |span| span.times.end);
-        let end = divided_at(times.end).map_or(times.end, |span| span.times.start);
-        Ok(start - self.start..end - self.start)
+        let last = self.sum_divided_at(period.end);
+        self.next_edge(period.start)..last.map_or(period.end, |sum| sum.start)
     }
 
-    pub(super) fn figures(&self, period: &Range<Duration>) -> Result<Figures, CommandError> {
-        let times = self.times(period);
-        Ok(add_up(&self.read(&times)?.0, &times))
+    pub(super) fn figures(&self, period: &Range<Duration>) -> Figures {
+        spans::add_up(&self.spans, &self.times(period), self.renewal_interval)
     }
 
     pub(super) fn figures_and_distribution(
@@ -181,14 +234,11 @@ impl Run {
         period: &Range<Duration>,
     ) -> Result<(Figures, Distribution), CommandError> {
         let times = self.times(period);
-        let (spans, mut summary) = self.read(&times)?;
-        let mut figures = add_up(&spans, &times);
-        if let RunData::Saved(
-            SavedSizes {
-                rows: Some(rows), ..
-            },
-            _,
-        ) = &self.data
+        let mut summary = self.summary(&times)?;
+        let mut figures = self.figures(period);
+        if let RunData::Saved(SavedSizes {
+            rows: Some(rows), ..
+        }) = &self.data
         {
             let first = rows.partition_point(|row| row.time < times.start);
             let end = rows.partition_point(|row| row.time < times.end);
@@ -220,21 +270,13 @@ impl Run {
         Ok((figures, distribution))
     }
 
-    /// The spans that cover at least these times, and their summary.
-    fn read(
-        &self,
-        times: &Range<ClusterTime>,
-    ) -> Result<(Cow<'_, [Span]>, Cow<'_, SizeSummary>), CommandError> {
+    /// A summary that covers at least these times.
+    fn summary(&self, times: &Range<ClusterTime>) -> Result<Cow<'_, SizeSummary>, CommandError> {
         match &self.data {
-            RunData::Saved(saved, spans) => Ok((spans.into(), Cow::Borrowed(&saved.summary))),
+            RunData::Saved(saved) => Ok(Cow::Borrowed(&saved.summary)),
             RunData::Store(source) => {
-                let report = source.size_report(SizeRequest {
-                    width: BucketWidth::ForCount(BUCKETS_PER_QUERY),
-                    ..SizeRequest::between(times.start, Some(times.end))
-                })?;
-                let spans = times_of(&report.summary)
-                    .map_or(Vec::new(), |all| spans_of_buckets(&report.buckets, &all));
-                Ok((spans.into(), Cow::Owned(report.summary)))
+                let request = SizeRequest::between(times.start, Some(times.end));
+                Ok(Cow::Owned(source.size_report(request)?.summary))
             }
         }
     }
@@ -247,96 +289,4 @@ impl Run {
 /// The time from the first batch until just after the last one.
 fn times_of(summary: &SizeSummary) -> Option<Range<ClusterTime>> {
     Some(summary.first_time?..summary.last_time? + MILLISECOND)
-}
-
-/// Batches of which only the sums are known: a single one, a bucket, or all merged ones.
-#[derive(Clone)]
-struct Span {
-    times: Range<ClusterTime>,
-    batches: u64,
-    stored_bytes: u64,
-    record_bytes: u64,
-    naive_bytes: u64,
-    /// The size of the largest batch, and its time. `None` if they are not known.
-    largest: Option<(u64, ClusterTime)>,
-}
-
-/// `all` is the time of all batches in the buckets.
-fn spans_of_buckets(buckets: &[SizeBucket], all: &Range<ClusterTime>) -> Vec<Span> {
-    let span = |bucket: &SizeBucket| {
-        let times = bucket.from.max(all.start)..bucket.to.min(all.end);
-        let time = bucket.largest.as_ref().map_or(times.start, |b| b.time);
-        Span {
-            times,
-            batches: bucket.batches,
-            stored_bytes: bucket.stored_bytes,
-            record_bytes: bucket.record_bytes,
-            naive_bytes: bucket.naive_bytes,
-            largest: Some((bucket.largest_bytes, time)),
-        }
-    };
-    buckets.iter().map(span).collect()
-}
-
-fn spans_of_saved(saved: &SavedSizes, all: &Range<ClusterTime>) -> Vec<Span> {
-    let Some(rows) = &saved.rows else {
-        return spans_of_buckets(saved.buckets.as_deref().unwrap_or_default(), all);
-    };
-    let rows = rows.iter().map(|row| Span {
-        times: row.time..row.time + MILLISECOND,
-        batches: 1,
-        stored_bytes: row.stored_bytes,
-        record_bytes: row.record_bytes,
-        naive_bytes: row.naive_bytes,
-        largest: Some((row.record_bytes, row.time)),
-    });
-    let mut spans: Vec<_> = rows.collect();
-    // The batches that were merged have no rows, but the summary includes them.
-    let (summary, listed) = (&saved.summary, add_up(&spans, all));
-    if summary.rows > listed.batches {
-        let end = spans.first().map_or(all.end, |span| span.times.start);
-        let largest = summary.largest.as_ref().filter(|batch| batch.time < end);
-        let merged = Span {
-            times: all.start..end,
-            batches: summary.rows - listed.batches,
-            stored_bytes: summary.stored_bytes.saturating_sub(listed.stored_bytes),
-            record_bytes: summary.record_bytes.saturating_sub(listed.record_bytes),
-            naive_bytes: summary.naive_bytes.saturating_sub(listed.naive_bytes),
-            largest: largest.map(|batch| (batch.record_bytes, batch.time)),
-        };
-        spans.insert(0, merged);
-    }
-    spans
-}
-
-/// Adds up the spans in a range of time. A span that is only partly inside counts in proportion.
-fn add_up(spans: &[Span], times: &Range<ClusterTime>) -> Figures {
-    let mut figures = Figures::default();
-    let mut is_largest_known = true;
-    let first = spans.partition_point(|span| span.times.end <= times.start);
-    let inside = spans.iter().skip(first);
-    for span in inside.take_while(|span| span.times.start < times.end) {
-        let length = span.times.end - span.times.start;
-        let overlap = span.times.end.min(times.end) - span.times.start.max(times.start);
-        let is_whole = overlap == length;
-        let add = |sum: &mut u64, number: u64| {
-            let part = (number as f64 * overlap.div_duration_f64(length)).round() as u64;
-            *sum = sum.saturating_add(if is_whole { number } else { part });
-        };
-        add(&mut figures.batches, span.batches);
-        add(&mut figures.stored_bytes, span.stored_bytes);
-        add(&mut figures.record_bytes, span.record_bytes);
-        add(&mut figures.naive_bytes, span.naive_bytes);
-        let largest = span.largest.filter(|(_, time)| times.contains(time));
-        figures.largest_bytes = figures.largest_bytes.max(largest.map(|(bytes, _)| bytes));
-        is_largest_known &= span.largest.is_some();
-        figures.is_estimate |= !is_whole;
-        // Two runs of the same length can end a moment apart, which must not cost the last bucket.
-        if overlap.div_duration_f64(length) < 1.0 - MAX_ERROR {
-            figures.uncertain_bytes = figures.uncertain_bytes.saturating_add(span.stored_bytes);
-        }
-    }
-    figures.largest_bytes = figures.largest_bytes.filter(|_| is_largest_known);
-    figures.bookkeeping_bytes = figures.stored_bytes.saturating_sub(figures.record_bytes);
-    figures
 }

@@ -6,13 +6,18 @@ use leasehold_format::model::time::DurationExt;
 
 use crate::marks::estimate_mark;
 use crate::output::{Table, count, decimal, table, wrapped_text};
-use crate::query::sizes::baseline::run::Figures;
+use crate::query::sizes::baseline::spans::Figures;
 use crate::query::sizes::baseline::{Comparison, Totals, describe_period, elapsed_text};
 use crate::query::sizes::peaks::size;
 
+pub(super) const TOTALS_HEADER: [&str; 4] = ["", "baseline", "this run", "change"];
+
+pub(super) const ESTIMATE_NOTE: &str =
+    "≈ marks an estimate from sizes that are only kept as sums over a longer time.";
+
 /// A figure of one run, as it is compared and shown.
-struct Cell {
-    value: Option<u64>,
+pub(super) struct Cell {
+    pub value: Option<u64>,
     is_estimate: bool,
     show: fn(u64) -> String,
 }
@@ -26,7 +31,7 @@ impl Cell {
         }
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         self.value.map_or("-".to_owned(), |value| {
             format!("{}{}", estimate_mark(self.is_estimate), (self.show)(value))
         })
@@ -56,11 +61,11 @@ fn cells(totals: &Totals) -> [(&'static str, Cell); 8] {
     ]
 }
 
-fn stored(figures: &Figures) -> Cell {
+pub(super) fn stored(figures: &Figures) -> Cell {
     Cell::bytes(figures.stored_bytes, figures.is_estimate)
 }
 
-fn largest(figures: &Figures) -> Cell {
+pub(super) fn largest(figures: &Figures) -> Cell {
     Cell::bytes(figures.largest_bytes, figures.is_estimate)
 }
 
@@ -80,8 +85,8 @@ pub(super) fn change(old: Option<u64>, new: Option<u64>) -> String {
     }
 }
 
-/// Writes the totals, and then the intervals.
-pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
+/// Says which time is compared, and how the runs differ in their times.
+pub(super) fn headline(comparison: &Comparison) -> String {
     let total = &comparison.total;
     let compared = describe_period(&(total.from..total.to));
     let mut headline = format!("The runs are compared from {compared} after their first batches.");
@@ -91,7 +96,15 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
             headline += &format!(" {name} has batches from {period}.");
         }
     }
-    writeln!(out, "{}\n", wrapped_text(&headline))?;
+    for stop in &comparison.stops {
+        headline += &format!(" {stop}");
+    }
+    headline
+}
+
+/// The rows below [`TOTALS_HEADER`].
+pub(super) fn total_rows(comparison: &Comparison) -> Vec<Vec<String>> {
+    let total = &comparison.total;
     let rows = cells(&total.baseline)
         .into_iter()
         .zip(cells(&total.current));
@@ -99,7 +112,13 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
         let change = change(old.value, new.value);
         vec![name.to_owned(), old.text(), new.text(), change]
     });
-    let totals = table(&["", "baseline", "this run", "change"], rows);
+    rows.collect()
+}
+
+/// Writes the totals, the intervals and the verdict.
+pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
+    writeln!(out, "{}\n", wrapped_text(&headline(comparison)))?;
+    let totals = table(&TOTALS_HEADER, total_rows(comparison));
     let intervals = Table::of(&comparison.intervals)
         .left("\nfrom", |row| elapsed_text(row.from))
         .right("stored in\nbaseline", |row| stored(&row.baseline).text())
@@ -114,10 +133,10 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
         .text();
     write!(out, "{totals}\n{intervals}")?;
     if totals.contains('≈') || intervals.contains('≈') {
-        writeln!(
-            out,
-            "≈ marks an estimate from sizes that are only kept as sums over a longer time."
-        )?;
+        writeln!(out, "{ESTIMATE_NOTE}")?;
+    }
+    if let Some(verdict) = &comparison.gate {
+        write!(out, "\n{}", verdict.text())?;
     }
     Ok(())
 }
