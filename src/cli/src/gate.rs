@@ -6,7 +6,7 @@
 
 use serde::Serialize;
 
-use crate::output::CommandError;
+use crate::output::{CommandError, warn};
 use crate::page::escape;
 
 /// What a gate has found. This is also the field `gate` of the JSON reports.
@@ -58,7 +58,7 @@ impl Verdict {
         self.growths.iter().chain(&self.doubts).map(String::as_str)
     }
 
-    /// The last line of a text report. The reasons are in the [error](Self::to_result).
+    /// The last line of a text report. [`finish`] gives the reasons.
     pub(crate) fn text(&self) -> String {
         format!("{}\n", self.headline())
     }
@@ -80,8 +80,8 @@ impl Verdict {
         )
     }
 
-    /// Gives the exit code, and the reasons for standard error.
-    pub(crate) fn to_result(&self) -> Result<(), CommandError> {
+    /// The exit code, and the reasons for standard error.
+    fn to_result(&self) -> Result<(), CommandError> {
         let reasons = self.reasons().collect::<Vec<_>>().join("\n");
         match self.outcome {
             Outcome::Passed => Ok(()),
@@ -93,4 +93,19 @@ impl Verdict {
             ))),
         }
     }
+}
+
+/// The result of a command that has tried to write its reports, with the result `output`. A verdict
+/// other than a pass decides the exit code, even if a report could not be written.
+pub(crate) fn finish(
+    verdict: Option<&Verdict>,
+    output: Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let Some(Err(error)) = verdict.map(Verdict::to_result) else {
+        return output;
+    };
+    if let Err(CommandError::Failed(message)) = output {
+        warn(message);
+    }
+    Err(error)
 }

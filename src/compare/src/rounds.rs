@@ -23,6 +23,10 @@ const MIN_CPU_SHARE: f64 = 0.95;
 /// round. On a quiet machine, the ratio is at most about 1.2.
 const MAX_SLOWDOWN: f64 = 1.5;
 
+/// The machine counts as busy if the fixed work usually took more than this multiple of its fastest
+/// time. That work uses no memory, so it varies little unless the core itself is shared.
+const MAX_FIXED_WORK_SLOWDOWN: f64 = 1.25;
+
 /// A report mentions the waits of the tasks if they take more than this share of the time.
 const MIN_WAITING_SHARE: f64 = 0.01;
 
@@ -71,6 +75,13 @@ pub enum Interference {
         /// The time of the median round, relative to the fastest one.
         slowdown: f64,
     },
+    /// The fixed work was usually much slower than at its best, as it is when another hyperthread
+    /// uses the same core. It is short enough to find the quiet moments that whole rounds miss, so
+    /// this also shows the steady load of another virtual machine.
+    SharedCore {
+        /// The median time of the fixed work, relative to its fastest.
+        slowdown: f64,
+    },
 }
 
 /// The time of one round.
@@ -102,6 +113,12 @@ impl Rounds {
             Interference::Uneven { slowdown } => {
                 format!(
                     "Most rounds were {} slower than the fastest",
+                    factor(slowdown)
+                )
+            }
+            Interference::SharedCore { slowdown } => {
+                format!(
+                    "The core was mostly {} slower than at its best",
                     factor(slowdown)
                 )
             }
@@ -155,8 +172,7 @@ fn most_have_page_faults(rounds: &[RoundTime]) -> Option<bool> {
 }
 
 fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
-    let mut elapsed: Vec<_> = rounds.iter().map(|round| round.elapsed).collect();
-    let total: Duration = elapsed.iter().sum();
+    let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
     let cpu: Option<Duration> = rounds.iter().map(|round| round.cpu).sum();
     let waited: Duration = rounds.iter().map(|round| round.waited).sum();
     if let Some(cpu_share) = cpu.map(|cpu| cpu.div_duration_f64(total.saturating_sub(waited)))
@@ -164,10 +180,19 @@ fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
     {
         return Some(Interference::Preempted { cpu_share });
     }
-    elapsed.sort_unstable();
-    let median = percentile(&elapsed, 50)?;
-    let slowdown = median.div_duration_f64(*elapsed.first()?);
-    (slowdown > MAX_SLOWDOWN).then_some(Interference::Uneven { slowdown })
+    let slowdown = slowdown_of(rounds, |round| round.elapsed)?;
+    if slowdown > MAX_SLOWDOWN {
+        return Some(Interference::Uneven { slowdown });
+    }
+    let slowdown = slowdown_of(rounds, |round| round.fixed_work)?;
+    (slowdown > MAX_FIXED_WORK_SLOWDOWN).then_some(Interference::SharedCore { slowdown })
+}
+
+/// The median of one time of the rounds, relative to the shortest. `None` without rounds.
+fn slowdown_of(rounds: &[RoundTime], time: fn(&RoundTime) -> Duration) -> Option<f64> {
+    let mut times: Vec<_> = rounds.iter().map(time).collect();
+    times.sort_unstable();
+    Some(percentile(&times, 50)?.div_duration_f64(*times.first()?))
 }
 
 #[cfg(test)]
@@ -215,6 +240,19 @@ mod tests {
     }
 
     #[test]
+    fn shared_core_is_found_although_all_rounds_are_equal_and_never_wait() {
+        let find = |usual_micros| {
+            let mut times = rounds(100, 20, Some(20));
+            for (index, round) in times.iter_mut().enumerate() {
+                round.fixed_work = Duration::from_micros(if index < 3 { 20 } else { usual_micros });
+            }
+            find_interference(&times)
+        };
+        assert_eq!(find(22), None);
+        assert_eq!(find(30), Some(Interference::SharedCore { slowdown: 1.5 }));
+    }
+
+    #[test]
     fn burst_of_load_is_found_although_the_median_is_normal() {
         let times = [rounds(140, 10, Some(10)), rounds(10, 60, Some(10))];
         let expected = Interference::Preempted { cpu_share: 0.75 };
@@ -236,6 +274,7 @@ mod tests {
         for (interference, figure) in [
             (Interference::Preempted { cpu_share: 0.25 }, "75 %"),
             (Interference::Uneven { slowdown: 2.5 }, "2.5×"),
+            (Interference::SharedCore { slowdown: 1.6 }, "1.6×"),
         ] {
             let rounds = Rounds {
                 count: 5,

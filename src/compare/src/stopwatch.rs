@@ -48,7 +48,8 @@ impl Stopwatch {
         // The CPU time includes a system call of up to a microsecond to read it. So the elapsed
         // time is the more exact one, unless the thread has lost its core.
         let running = cpu.map_or(elapsed, |cpu| cpu.min(elapsed));
-        let is_alone = before.is_none_or(|before| before.is_some_and(Activity::is_unchanged));
+        let is_alone =
+            before.is_none_or(|before| before.as_ref().is_some_and(Activity::is_unchanged));
         let own = if is_alone { running } else { elapsed };
         CallTime {
             own,
@@ -72,7 +73,7 @@ impl Activity {
         })
     }
 
-    fn is_unchanged(self) -> bool {
+    fn is_unchanged(&self) -> bool {
         Self::read().is_some_and(|now| {
             now.waits == self.waits
                 && now.other_threads <= self.other_threads + MAX_CLOCK_DIFFERENCE

@@ -146,7 +146,7 @@ fn measure_rounds(
         let round_start = now();
         let cpu_start = thread_cpu_time();
         let faults_before = page_faults::count_of_thread();
-        let fixed_work = Stopwatch::Thread.time(fixed_work).own;
+        let fixed_work = cpu_time_of(fixed_work);
         let mut waited = Duration::ZERO;
         for (repeats, task, samples) in &mut order {
             let time = run(budget.stopwatch, task, *repeats);
@@ -187,17 +187,23 @@ fn fixed_work() {
     black_box(lanes);
 }
 
+/// The CPU time of one call on this thread, or its elapsed time if the system can't tell.
+pub fn cpu_time_of(function: impl FnOnce()) -> Duration {
+    Stopwatch::Thread.time(function).own
+}
+
 /// Whether other programs compete for the cores now. This takes just over half a second, and is for
 /// measurements that were too short to show it.
 pub fn is_machine_busy() -> bool {
     let mut rounds = Vec::new();
     let begin = now();
-    while begin.elapsed() < MIN_JUDGED_TIME.mul_f64(1.1) {
+    while begin.elapsed() < MIN_JUDGED_TIME.mul_f64(1.2) {
         let start = now();
-        let running = Stopwatch::Thread.time(|| (0..100).for_each(|_| fixed_work()));
+        let running = cpu_time_of(|| (0..100).for_each(|_| fixed_work()));
         rounds.push(RoundTime {
             elapsed: start.elapsed(),
-            cpu: Some(running.own),
+            cpu: Some(running),
+            fixed_work: cpu_time_of(fixed_work),
             ..RoundTime::default()
         });
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::FormatVariant;
+use leasehold_compare::timing::cpu_time_of;
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
@@ -97,10 +98,11 @@ fn run(view: &View, finished: &Receiver<()>) {
         let newest = view.leases();
         if let Some(update) = newest.filter(|update| Some(update.revision) != sampled_revision) {
             let start = now();
-            view.set_format_sample(sample(&update, &mut recent));
+            let cpu_time = cpu_time_of(|| view.set_format_sample(sample(&update, &mut recent)));
             sampled_revision = Some(update.revision);
             sample_time = start.elapsed();
-            pause = pause_after(sample_time);
+            // Waiting for a core costs nothing, so it must not make the samples rarer.
+            pause = pause_after(cpu_time);
             if is_full_speed {
                 pause = pause.max(MIN_PAUSE_AT_FULL_SPEED);
             }

@@ -233,7 +233,7 @@ impl Difference {
 }
 
 pub(super) fn percent_text(percent: f64) -> String {
-    format!("{} %", decimal(percent, usize::from(percent < 10.0)))
+    format!("{} %", decimal(percent, usize::from(percent < 9.95)))
 }
 
 fn may_have_grown(baseline: f64, time: f64) -> bool {
@@ -277,7 +277,7 @@ mod tests {
 
     fn busy(min: f64) -> Figures {
         with(min, |figures| {
-            figures.conditions.machine_was_busy = Some(true)
+            figures.conditions.machine_was_busy = Some(true);
         })
     }
 

@@ -58,6 +58,7 @@ use crate::formats::compare::times::{
     measurements, percentiles_text, print_results, print_warnings, with_progress,
 };
 use crate::formats::compare::unused::Unused;
+use crate::gate;
 use crate::input::check_doubt;
 use crate::live::progress_bar;
 use crate::output::{
@@ -430,10 +431,7 @@ impl Compare {
             print(&results.text(self.rounds))
         };
         let warned = print_warnings(&results.rounds(), self.is_text());
-        judge(differences.as_ref())
-            .and(written)
-            .and(printed)
-            .and(warned)
+        finish(differences.as_ref(), written.and(printed).and(warned))
     }
 
     fn compare_formats(
@@ -496,10 +494,7 @@ impl Compare {
         // Each output is made even if the other one fails.
         let written = self.write_page(&results, differences.as_ref());
         let warned = print_warnings(&rounds, self.is_text());
-        judge(differences.as_ref())
-            .and(written)
-            .and(printed)
-            .and(warned)
+        finish(differences.as_ref(), written.and(printed).and(warned))
     }
 
     fn write_page(
@@ -578,18 +573,22 @@ fn with_differences(mut report: Value, differences: Option<&Differences>) -> Val
     report
 }
 
-/// Ends a comparison with a baseline. With `--fail-above`, this gives the exit code.
-fn judge(differences: Option<&Differences>) -> Result<(), CommandError> {
-    let Some(differences) = differences else {
-        return Ok(());
-    };
-    if let Some(verdict) = differences.verdict() {
-        return verdict.to_result();
+/// Ends a report whose writing had the result `output`. Without a gate, times that can't be
+/// compared with the baseline only get a warning.
+fn finish(
+    differences: Option<&Differences>,
+    output: Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let verdict = differences.and_then(Differences::verdict);
+    if verdict.is_none() {
+        for obstacle in differences
+            .into_iter()
+            .flat_map(Differences::describe_obstacles)
+        {
+            warn(format_args!("the times can't be compared.\n{obstacle}"));
+        }
     }
-    for obstacle in differences.describe_obstacles() {
-        warn(format_args!("the times can't be compared.\n{obstacle}"));
-    }
-    Ok(())
+    gate::finish(verdict.as_ref(), output)
 }
 
 /// The name of the first flag that is given.

@@ -39,7 +39,7 @@ use leasehold_text::time::PastTime;
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
 use crate::args::threshold::{Limits, Threshold};
-use crate::gate::Verdict;
+use crate::gate;
 use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
 use crate::output_file;
@@ -323,14 +323,7 @@ impl Sizes {
                 baseline::text::write_text(out, &comparison)
             }
         });
-        let judged = comparison.gate.as_ref().map_or(Ok(()), Verdict::to_result);
-        match (judged, written) {
-            (Err(verdict), Err(error)) => {
-                warn(error.message());
-                Err(verdict)
-            }
-            (judged, written) => judged.and(written).and(printed),
-        }
+        gate::finish(comparison.gate.as_ref(), written.and(printed))
     }
 
     fn print_largest(
