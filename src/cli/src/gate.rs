@@ -7,12 +7,11 @@
 use serde::Serialize;
 
 use crate::output::{CommandError, warn};
-use crate::page::escape;
 
 /// What a gate has found. This is also the field `gate` of the JSON reports.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verdict {
-    outcome: Outcome,
+    pub outcome: Outcome,
     /// A sentence for each figure that has grown by more than its limit.
     growths: Vec<String>,
     /// A sentence for each reason why such a growth could have been missed.
@@ -21,7 +20,7 @@ pub(crate) struct Verdict {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+pub(crate) enum Outcome {
     Passed,
     Failed,
     Undecided,
@@ -44,7 +43,7 @@ impl Verdict {
         }
     }
 
-    const fn headline(&self) -> &'static str {
+    pub(crate) const fn headline(&self) -> &'static str {
         match self.outcome {
             Outcome::Passed => "Passed: nothing has grown by more than --fail-above allows.",
             Outcome::Failed => "Failed: a figure has grown by more than --fail-above allows.",
@@ -54,30 +53,13 @@ impl Verdict {
         }
     }
 
-    fn reasons(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn reasons(&self) -> impl Iterator<Item = &str> {
         self.growths.iter().chain(&self.doubts).map(String::as_str)
     }
 
     /// The last line of a text report. [`finish`] gives the reasons.
     pub(crate) fn text(&self) -> String {
         format!("{}\n", self.headline())
-    }
-
-    /// The box with which a page begins.
-    pub(crate) fn html(&self) -> String {
-        let class = match self.outcome {
-            Outcome::Passed => "passed",
-            Outcome::Failed => "failed",
-            Outcome::Undecided => "undecided",
-        };
-        let reasons = self
-            .reasons()
-            .map(|reason| format!("<p>{}</p>\n", escape(reason)));
-        format!(
-            "<div id='gate' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
-            self.headline(),
-            reasons.collect::<String>()
-        )
     }
 
     /// The exit code, and the reasons for standard error.

@@ -4,7 +4,7 @@
 //!
 //! `check`, `plan` and `compare` use it for `--html`.
 
-use crate::gate::Verdict;
+use crate::gate::{Outcome, Verdict};
 
 /// The page of `--html`.
 pub(crate) struct Page<'a> {
@@ -27,11 +27,27 @@ impl Page<'_> {
             title = escape(self.title),
             common_style = include_str!("page.css"),
             style = self.style,
-            verdict = self.verdict.map(Verdict::html).unwrap_or_default(),
+            verdict = self.verdict.map(verdict_box).unwrap_or_default(),
             lines = lines.join("<br>"),
             sections = self.sections,
         )
     }
+}
+
+fn verdict_box(verdict: &Verdict) -> String {
+    let class = match verdict.outcome {
+        Outcome::Passed => "passed",
+        Outcome::Failed => "failed",
+        Outcome::Undecided => "undecided",
+    };
+    let reasons = verdict
+        .reasons()
+        .map(|reason| format!("<p>{}</p>\n", escape(reason)));
+    format!(
+        "<div id='gate' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
+        verdict.headline(),
+        reasons.collect::<String>()
+    )
 }
 
 /// A vertical grid line with its label. `x` is in percent from the left.

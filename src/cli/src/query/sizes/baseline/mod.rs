@@ -1,5 +1,6 @@
 //! `leasehold sizes --baseline`: compares two runs over the elapsed time that both have.
 
+mod elapsed;
 pub(super) mod page;
 pub(super) mod run;
 pub(super) mod runs;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use crate::args::threshold::Threshold;
 use crate::gate::Verdict;
 use crate::output::{CommandError, count, warn};
+use crate::query::sizes::baseline::elapsed::describe_period;
 use crate::query::sizes::baseline::run::{Distribution, Run};
 use crate::query::sizes::baseline::runs::Runs;
 use crate::query::sizes::baseline::spans::Figures;
@@ -157,32 +159,4 @@ fn too_coarse(period: &Range<Duration>) -> CommandError {
          Compare runs of the same length, save the baseline with a shorter --by, or raise retain-sizes",
         describe_period(period)
     ))
-}
-
-fn describe_period(period: &Range<Duration>) -> String {
-    format!(
-        "{} to {}",
-        elapsed_text(period.start),
-        elapsed_text(period.end)
-    )
-}
-
-/// An elapsed time in whole seconds, such as `1d 12h 30s`.
-fn elapsed_text(elapsed: Duration) -> String {
-    let seconds = elapsed.as_secs();
-    let units = [
-        (seconds / 86_400, "d"),
-        (seconds / 3_600 % 24, "h"),
-        (seconds / 60 % 60, "m"),
-        (seconds % 60, "s"),
-    ];
-    let used = units.into_iter().filter(|(number, _)| *number > 0);
-    let parts: Vec<_> = used
-        .map(|(number, unit)| format!("{number}{unit}"))
-        .collect();
-    if parts.is_empty() {
-        "0s".to_owned()
-    } else {
-        parts.join(" ")
-    }
 }

@@ -6,9 +6,10 @@ use std::fmt::Write;
 use crate::axis::Axis;
 use crate::output::bytes;
 use crate::page::{Page, table_row, y_tick};
+use crate::query::sizes::baseline::Comparison;
+use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::spans::Figures;
 use crate::query::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};
-use crate::query::sizes::baseline::{Comparison, describe_period, elapsed_text};
 use crate::query::sizes::page::{MAX_STEPS, section};
 
 const INTERVALS_HEADER: [&str; 7] = [

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 
 use crate::output::CommandError;
-use crate::query::sizes::baseline::describe_period;
+use crate::query::sizes::baseline::elapsed::describe_period;
 use crate::query::sizes::baseline::run::Run;
 use crate::query::sizes::baseline::stops::{Stop, jitter};
 

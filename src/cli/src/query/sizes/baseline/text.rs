@@ -6,8 +6,9 @@ use leasehold_format::model::time::DurationExt;
 
 use crate::marks::estimate_mark;
 use crate::output::{Table, count, decimal, table, wrapped_text};
+use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::spans::Figures;
-use crate::query::sizes::baseline::{Comparison, Totals, describe_period, elapsed_text};
+use crate::query::sizes::baseline::{Comparison, Totals};
 use crate::query::sizes::peaks::size;
 
 pub(super) const TOTALS_HEADER: [&str; 4] = ["", "baseline", "this run", "change"];

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crate::args::threshold::Threshold;
 use crate::gate::Verdict;
+use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::runs::Runs;
 use crate::query::sizes::baseline::spans::Bounds;
 use crate::query::sizes::baseline::text::change;
-use crate::query::sizes::baseline::{describe_period, elapsed_text};
 
 /// The sentences of a [`Verdict`].
 #[derive(Default)]
