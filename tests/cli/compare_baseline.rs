@@ -141,11 +141,15 @@ fn times_that_cannot_be_compared_neither_pass_nor_fail() {
 fn gate_cannot_tell_if_it_could_have_missed_a_growth() {
     let folder = folder();
     let path = folder.path();
-    save_single(path, |format| {
-        format["decode_us"] = json!({"min": 1e9, "median": 1e12});
+    save_single(path, |_| {});
+    edit(path, |report| {
+        report["fixed_work_us"] = json!({"min": 30, "median": 60})
     });
     for (flags, reason) in [
-        ("--fail-above 5%", "The time to decode columnar"),
+        (
+            "--fail-above 5%",
+            "noise could hide a growth in 10 of the times",
+        ),
         ("--fail-above size=0 --changed 2", "lacks delta (2 new"),
         ("--fail-above size=0 --html none/page.html", "page.html"),
     ] {

@@ -23,7 +23,7 @@ use crate::timing::{Budget, MIN_ROUNDS, Measurement, OnProgress, Timing, measure
 
 /// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that
 /// a 99th percentile needs.
-const MEASURING_TIME: Duration = Duration::from_secs(3);
+const MEASURING_TIME: Duration = Duration::from_millis(2_950);
 
 /// In a running cluster, a batch with more leases is measured in a single round. Its times vary
 /// little, because each is several milliseconds long.

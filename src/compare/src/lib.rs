@@ -18,6 +18,7 @@
 
 pub mod codec;
 pub mod exchange;
+mod fixed_work;
 pub mod formats;
 pub mod gaps;
 pub mod generator;

@@ -24,8 +24,9 @@ const MIN_CPU_SHARE: f64 = 0.95;
 const MAX_SLOWDOWN: f64 = 1.5;
 
 /// The machine counts as busy if the fixed work usually took more than this multiple of its fastest
-/// time. That work uses no memory, so it varies little unless the core itself is shared.
-const MAX_FIXED_WORK_SLOWDOWN: f64 = 1.25;
+/// time. That work stays in the nearest cache, so it varies little unless the core itself is
+/// shared.
+const MAX_FIXED_WORK_SLOWDOWN: f64 = 1.15;
 
 /// A report mentions the waits of the tasks if they take more than this share of the time.
 const MIN_WAITING_SHARE: f64 = 0.01;
@@ -54,7 +55,9 @@ pub struct Rounds {
     /// Whether the times include page faults.
     pub has_page_faults: bool,
     /// The fastest time of the fixed work in each round, which shows the speed of the processor.
-    pub fixed_work: Duration,
+    pub fastest_fixed_work: Duration,
+    /// The median time of the fixed work. It is close to the fastest if the core was not shared.
+    pub median_fixed_work: Duration,
     /// Whether the times include a notable share in which the measuring thread was not running,
     /// because a task may have waited or used other threads.
     pub has_waits: bool,
@@ -145,9 +148,11 @@ impl Rounds {
         let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
         let is_judged = total >= MIN_JUDGED_TIME;
         let waited: Duration = rounds.iter().map(|round| round.waited).sum();
-        let fixed_work = rounds.iter().map(|round| round.fixed_work).min();
+        let (fastest_fixed_work, median_fixed_work) =
+            fastest_and_median(rounds, |round| round.fixed_work);
         Self {
-            fixed_work: fixed_work.unwrap_or_default(),
+            fastest_fixed_work,
+            median_fixed_work,
             has_waits: waited > total.mul_f64(MIN_WAITING_SHARE),
             count: rounds.len(),
             is_judged,
@@ -180,19 +185,27 @@ fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
     {
         return Some(Interference::Preempted { cpu_share });
     }
-    let slowdown = slowdown_of(rounds, |round| round.elapsed)?;
+    let slowdown_of = |time| {
+        let (fastest, median) = fastest_and_median(rounds, time);
+        median.div_duration_f64(fastest)
+    };
+    let slowdown = slowdown_of(|round| round.elapsed);
     if slowdown > MAX_SLOWDOWN {
         return Some(Interference::Uneven { slowdown });
     }
-    let slowdown = slowdown_of(rounds, |round| round.fixed_work)?;
+    let slowdown = slowdown_of(|round| round.fixed_work);
     (slowdown > MAX_FIXED_WORK_SLOWDOWN).then_some(Interference::SharedCore { slowdown })
 }
 
-/// The median of one time of the rounds, relative to the shortest. `None` without rounds.
-fn slowdown_of(rounds: &[RoundTime], time: fn(&RoundTime) -> Duration) -> Option<f64> {
+/// The shortest and the median of one time of the rounds. Both are zero without rounds.
+fn fastest_and_median(
+    rounds: &[RoundTime],
+    time: fn(&RoundTime) -> Duration,
+) -> (Duration, Duration) {
     let mut times: Vec<_> = rounds.iter().map(time).collect();
     times.sort_unstable();
-    Some(percentile(&times, 50)?.div_duration_f64(*times.first()?))
+    let at = |percent| percentile(&times, percent).unwrap_or_default();
+    (at(0), at(50))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use serde::Serialize;
 
+use crate::fixed_work::fixed_work;
 use crate::page_faults;
 use crate::rounds::{MIN_JUDGED_TIME, RoundTime, Rounds};
 use crate::stopwatch::{CallTime, Stopwatch, now, thread_cpu_time};
@@ -29,10 +30,6 @@ const MIN_SAMPLE_TIME: Duration = Duration::from_micros(5);
 
 /// A shorter task is warmed up twice, because cold caches take much of its first run.
 const LONG_TASK_TIME: Duration = Duration::from_millis(5);
-
-/// The steps of [`fixed_work`] in a round, which take about 20 µs. Saved baselines have the time of
-/// that work, so neither this number nor that function may change.
-const FIXED_WORK_STEPS: u32 = 8_000;
 
 const HEAP_BLOCK_BYTES: usize = 8 << 20;
 const MAX_HEAP_BYTES: usize = 2 << 30;
@@ -174,19 +171,6 @@ fn measure_rounds(
     (timings, Rounds::of(&round_times, largest_buffer_bytes))
 }
 
-/// Work that is the same in every build, so that its time shows the speed of the processor. It is
-/// limited by the multiplier, and so hardly depends on where the linker has put its code.
-fn fixed_work() {
-    let mut lanes = black_box([1_u64, 2, 3, 4, 5, 6, 7, 8]);
-    let factor = black_box(0x9e37_79b9_7f4a_7c15);
-    for _ in 0..FIXED_WORK_STEPS {
-        for lane in &mut lanes {
-            *lane = lane.wrapping_mul(factor).rotate_left(23);
-        }
-    }
-    black_box(lanes);
-}
-
 /// The CPU time of one call on this thread, or its elapsed time if the system can't tell.
 pub fn cpu_time_of(function: impl FnOnce()) -> Duration {
     Stopwatch::Thread.time(function).own
@@ -199,7 +183,7 @@ pub fn is_machine_busy() -> bool {
     let begin = now();
     while begin.elapsed() < MIN_JUDGED_TIME.mul_f64(1.2) {
         let start = now();
-        let running = cpu_time_of(|| (0..100).for_each(|_| fixed_work()));
+        let running = cpu_time_of(|| (0..50).for_each(|_| fixed_work()));
         rounds.push(RoundTime {
             elapsed: start.elapsed(),
             cpu: Some(running),

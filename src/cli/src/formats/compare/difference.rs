@@ -4,16 +4,9 @@
 //! because other load only ever adds time. Its change is real only if it exceeds the *noise*.
 
 use crate::args::threshold::Threshold;
-use crate::formats::compare::entry::{Conditions, Figures, Micros};
+use crate::formats::compare::entry::Figures;
+use crate::formats::compare::reading::{MIN_NOISE, Reading};
 use crate::output::{count, decimal, rounded_micros};
-
-/// The least noise of a time, as a share. On an idle machine, the fastest round of most codecs
-/// varies by about this much between processes.
-const MIN_NOISE: f64 = 0.02;
-
-/// If the time of the fixed work has changed, a codec's time can have changed by up to this many
-/// times as much, because a codec also depends on the caches.
-const NOISE_PER_DRIFT: f64 = 3.0;
 
 /// A growth of a time is believed only if this many processes have seen it on an idle machine.
 const MIN_IDLE_PROCESSES: usize = 3;
@@ -88,12 +81,13 @@ pub(super) struct Difference {
     pub value: f64,
     /// The largest change that says nothing about the format.
     pub noise: f64,
-    /// The share by which the fixed work takes longer than in the baseline. It is negative if the
-    /// machine has become faster.
+    /// The [drift](Reading::drift) for which `value` is corrected.
     pub drift: f64,
     pub obstacle: Option<Obstacle>,
-    /// Whether enough processes have measured `value` that a growth can be believed.
-    is_confirmed: bool,
+    /// The part of `noise` that no new measurement can remove.
+    noise_of_baseline: f64,
+    /// The highest value that enough processes vouch for, in their medians too.
+    confirmed: f64,
 }
 
 impl Difference {
@@ -106,74 +100,83 @@ impl Difference {
             noise: 0.0,
             drift: 0.0,
             obstacle: None,
-            is_confirmed: true,
+            noise_of_baseline: 0.0,
+            confirmed: now.bytes as f64,
         }
     }
 
-    /// Compares the times to encode and to decode. `processes` has the figures of each process that
-    /// has measured the format now, and must not be empty.
-    pub(super) fn of_times(format: &str, baseline: &Figures, processes: &[Figures]) -> [Self; 2] {
-        let saved = baseline.conditions;
-        let (busy, idle): (Vec<&Figures>, Vec<_>) =
-            processes.iter().partition(|now| now.conditions.was_busy());
-        let judged = idle
+    /// Compares a time. `readings` has one for each process that has measured it now, and the
+    /// result is `None` without any.
+    pub(super) fn of_time(
+        format: &str,
+        figure: Figure,
+        baseline: Reading,
+        readings: &[Reading],
+    ) -> Option<Self> {
+        let noise_of = |now: &Reading| {
+            let of_now = now.noise * now.min.min(baseline.min);
+            of_now
+                .hypot(baseline.noise * baseline.min)
+                .max(MIN_NOISE * baseline.min)
+        };
+        // Each reading proves that the codec takes no longer than this.
+        let upper_bound = |now: &Reading| now.min + noise_of(now);
+        let best = readings.iter().min_by(|a, b| {
+            let order = a.is_busy().cmp(&b.is_busy());
+            order.then(upper_bound(a).total_cmp(&upper_bound(b)))
+        })?;
+        let witnesses = readings
             .iter()
-            .filter(|now| now.conditions.machine_was_busy.is_some());
-        let is_confirmed = judged.count() >= MIN_IDLE_PROCESSES;
-        let usable = if idle.is_empty() { &busy } else { &idle };
-        let least = |figure: &dyn Fn(&Figures) -> Option<f64>| {
-            usable.iter().filter_map(|now| figure(now)).reduce(f64::min)
-        };
-        let fixed_work = least(&|now| now.conditions.fixed_work_us);
-        let drift = match saved.fixed_work_us.zip(fixed_work) {
-            Some((before, now)) if before > 0.0 => now / before - 1.0,
-            _ => 0.0,
-        };
-        let of_time = |figure, time: fn(&Figures) -> Micros| {
-            let before = time(baseline).min;
-            let value = least(&|now| Some(time(now).min)).unwrap_or_default();
-            let lacks_idle_processes =
-                idle.is_empty() || (may_have_grown(before, value) && !is_confirmed);
-            let obstacle = if saved.was_busy() {
+            .filter(|now| now.was_busy == Some(false) && now.min > baseline.min + noise_of(now));
+        let has_witnesses = witnesses.count() >= MIN_IDLE_PROCESSES;
+        // One round of the baseline can have been lucky, for example in a short boost of the clock.
+        // The medians don't show such a growth. They vary more, so they get some room.
+        let by_median = baseline.min * (best.median / baseline.median + MIN_NOISE);
+        let lacks_idle_processes = best.is_busy()
+            || (may_have_grown(baseline.min, best.min)
+                && !has_witnesses
+                && readings.iter().any(Reading::is_busy));
+        Some(Self {
+            format: format.to_owned(),
+            figure,
+            baseline: baseline.min,
+            value: best.min,
+            noise: noise_of(best),
+            drift: best.drift,
+            obstacle: if baseline.is_busy() {
                 Some(Obstacle::BusyBaseline)
             } else {
-                (lacks_idle_processes && !busy.is_empty()).then_some(Obstacle::Busy)
-            };
-            let spread = uncertainty(time(baseline), saved)
-                + least(&|now| Some(uncertainty(time(now), now.conditions))).unwrap_or_default();
-            Self {
-                format: format.to_owned(),
-                figure,
-                baseline: before,
-                value,
-                noise: spread.max(before * MIN_NOISE.max(NOISE_PER_DRIFT * drift.abs())),
-                drift,
-                obstacle,
-                is_confirmed,
-            }
-        };
-        [
-            of_time(Figure::Encode, |figures| figures.encode),
-            of_time(Figure::Decode, |figures| figures.decode),
-        ]
+                lacks_idle_processes.then_some(Obstacle::Busy)
+            },
+            noise_of_baseline: baseline.min * baseline.noise.max(MIN_NOISE),
+            confirmed: best.min.min(if has_witnesses {
+                by_median
+            } else {
+                baseline.min
+            }),
+        })
     }
 
     pub(super) fn is_real(&self) -> bool {
-        let change = self.value - self.baseline;
-        self.obstacle.is_none() && change.abs() > self.noise && (change < 0.0 || self.is_confirmed)
+        let has_shrunk = self.value < self.baseline - self.noise;
+        let has_grown = self.confirmed > self.baseline + self.noise;
+        self.obstacle.is_none() && (has_shrunk || has_grown)
     }
 
-    /// Whether this is a time that another process could show to be shorter than it seems.
-    pub(super) fn is_worth_measuring_again(&self) -> bool {
-        match self.obstacle {
-            None => self.figure != Figure::Size && may_have_grown(self.baseline, self.value),
-            Some(obstacle) => obstacle == Obstacle::Busy,
+    /// Whether another process could show that this time is shorter than it seems, or could remove
+    /// the noise that keeps it from being judged by `limit`.
+    pub(super) fn is_worth_measuring_again(&self, limit: Option<Threshold>) -> bool {
+        if let Some(obstacle) = self.obstacle {
+            return obstacle == Obstacle::Busy;
         }
+        let is_too_noisy = limit.is_some_and(|limit| {
+            self.judge(limit) == Finding::TooNoisy && !self.is_baseline_too_noisy(limit)
+        });
+        self.figure != Figure::Size && (may_have_grown(self.baseline, self.value) || is_too_noisy)
     }
 
-    /// Whether a change of the machine's speed is the largest part of the noise.
-    pub(super) fn is_dominated_by_drift(&self) -> bool {
-        self.noise <= self.baseline * (NOISE_PER_DRIFT * self.drift.abs())
+    pub(super) fn is_baseline_too_noisy(&self, limit: Threshold) -> bool {
+        limit.is_exceeded_by(self.baseline, self.baseline + self.noise_of_baseline)
     }
 
     pub(super) fn judge(&self, limit: Threshold) -> Finding {
@@ -181,15 +184,12 @@ impl Difference {
             return Finding::Incomparable(obstacle);
         }
         let is_above = |value| limit.is_exceeded_by(self.baseline, value);
-        // The same codec on the machine of the baseline.
-        let corrected = self.value / (1.0 + self.drift);
-        if self.is_real() && is_above(self.value.min(corrected)) {
-            return Finding::Above;
-        }
         // With more noise than the limit, only a time that has shrunk enough can pass.
         let could_hide_growth =
             is_above(self.baseline + self.noise) && is_above(self.value + self.noise);
-        if could_hide_growth || is_above(self.value.max(corrected)) {
+        if self.is_real() && is_above(self.confirmed) {
+            Finding::Above
+        } else if could_hide_growth || is_above(self.value) {
             Finding::TooNoisy
         } else {
             Finding::Within
@@ -240,57 +240,51 @@ fn may_have_grown(baseline: f64, time: f64) -> bool {
     time > baseline * (1.0 + MIN_NOISE)
 }
 
-/// About how much faster than the fastest round another one could have been. That is little if the
-/// median is close to the fastest round, or if there were many rounds.
-fn uncertainty(time: Micros, conditions: Conditions) -> f64 {
-    (time.median - time.min).max(0.0) / (conditions.rounds.max(1) as f64).sqrt()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// 100 rounds on an idle machine, whose median is 3 % above the fastest.
-    fn idle(min: f64) -> Figures {
-        let time = Micros {
+    /// A reading of an idle machine, whose median is 3 % above the fastest round.
+    fn idle(min: f64) -> Reading {
+        Reading {
             min,
             median: 1.03 * min,
-        };
-        Figures {
-            bytes: 100,
-            encode: time,
-            decode: time,
-            conditions: Conditions {
-                rounds: 100,
-                machine_was_busy: Some(false),
-                times_include_page_faults: false,
-                fixed_work_us: Some(20.0),
-            },
+            noise: 0.005,
+            drift: 0.0,
+            was_busy: Some(false),
         }
     }
 
-    fn with(min: f64, change: impl Fn(&mut Figures)) -> Figures {
-        let mut figures = idle(min);
-        change(&mut figures);
-        figures
+    fn busy(min: f64) -> Reading {
+        Reading {
+            was_busy: Some(true),
+            ..idle(min)
+        }
     }
 
-    fn busy(min: f64) -> Figures {
-        with(min, |figures| {
-            figures.conditions.machine_was_busy = Some(true);
-        })
+    fn noisy(min: f64) -> Reading {
+        Reading {
+            noise: 0.1,
+            ..idle(min)
+        }
     }
 
-    fn judge(baseline: Figures, processes: &[Figures], limit: &str) -> Finding {
-        let [encode, _] = Difference::of_times("compact", &baseline, processes);
-        encode.judge(Threshold::parse(limit).unwrap())
+    fn difference(baseline: Reading, readings: &[Reading]) -> Difference {
+        Difference::of_time("compact", Figure::Encode, baseline, readings).unwrap()
+    }
+
+    fn judge(baseline: Reading, readings: &[Reading], limit: &str) -> Finding {
+        difference(baseline, readings).judge(Threshold::parse(limit).unwrap())
     }
 
     #[test]
     fn growth_counts_only_if_three_idle_processes_have_it_and_none_lacks_it() {
-        let judge = |processes: &[Figures]| judge(idle(100.0), processes, "3");
+        let judge = |readings: &[Reading]| judge(idle(100.0), readings, "3");
         let slow = idle(105.0);
-        let unjudged = with(105.0, |now| now.conditions.machine_was_busy = None);
+        let unjudged = Reading {
+            was_busy: None,
+            ..slow
+        };
         assert_eq!(judge(&[slow; 3]), Finding::Above);
         assert_eq!(judge(&[slow, slow, slow, idle(102.9)]), Finding::Within);
         assert_eq!(
@@ -298,6 +292,17 @@ mod tests {
             Finding::Incomparable(Obstacle::Busy)
         );
         assert_eq!(judge(&[slow, slow, unjudged]), Finding::TooNoisy);
+        assert_eq!(judge(&[slow, slow, noisy(105.0)]), Finding::TooNoisy);
+    }
+
+    #[test]
+    fn one_lucky_round_of_the_baseline_is_no_growth() {
+        let lucky = Reading {
+            min: 90.0,
+            ..idle(100.0)
+        };
+        assert_eq!(judge(lucky, &[idle(100.0); 3], "5"), Finding::TooNoisy);
+        assert_eq!(judge(lucky, &[idle(110.0); 3], "5"), Finding::Above);
     }
 
     #[test]
@@ -312,8 +317,8 @@ mod tests {
                 Finding::Incomparable(Obstacle::BusyBaseline)
             );
         }
-        let processes = [busy(150.0), idle(100.0)];
-        assert_eq!(judge(idle(100.0), &processes, "5"), Finding::Within);
+        let readings = [busy(150.0), idle(100.0)];
+        assert_eq!(judge(idle(100.0), &readings, "5"), Finding::Within);
     }
 
     #[test]
@@ -331,33 +336,29 @@ mod tests {
     }
 
     #[test]
-    fn few_uneven_rounds_have_more_noise() {
-        let uneven = |rounds| {
-            with(100.0, |figures| {
-                figures.encode.median = 120.0;
-                figures.conditions.rounds = rounds;
-            })
+    fn large_change_is_seen_through_any_noise() {
+        let wild = |min| Reading {
+            noise: 2.0,
+            ..idle(min)
         };
-        assert_eq!(judge(uneven(5), &[idle(100.0)], "5"), Finding::TooNoisy);
-        assert_eq!(judge(uneven(100), &[idle(100.0)], "5"), Finding::Within);
+        assert_eq!(judge(idle(100.0), &[wild(10.0)], "5"), Finding::Within);
+        assert_eq!(judge(idle(100.0), &[wild(1000.0); 3], "5"), Finding::Above);
     }
 
     #[test]
-    fn speed_of_the_whole_machine_neither_causes_nor_hides_a_growth() {
-        for (fixed_work, now, limit, expected) in [
-            (22.0, 115.0, "5", Finding::TooNoisy),
-            (22.0, 150.0, "5", Finding::Above),
-            (18.0, 100.0, "5", Finding::TooNoisy),
-            (21.0, 105.0, "20", Finding::Within),
-            (21.0, 122.0, "20", Finding::TooNoisy),
-            (19.0, 118.0, "20", Finding::TooNoisy),
+    fn time_is_measured_again_only_if_that_can_help() {
+        for (baseline, now, limit, expected) in [
+            (idle(100.0), idle(101.0), "5", false),
+            (idle(100.0), idle(103.0), "5", true),
+            (idle(100.0), noisy(100.0), "5", true),
+            (idle(100.0), noisy(100.0), "20", false),
+            (noisy(100.0), idle(100.0), "5", false),
+            (idle(100.0), busy(100.0), "5", true),
+            (busy(100.0), idle(200.0), "5", false),
         ] {
-            let now = with(now, |now| now.conditions.fixed_work_us = Some(fixed_work));
-            assert_eq!(
-                judge(idle(100.0), &[now; 3], limit),
-                expected,
-                "{fixed_work}"
-            );
+            let is_worth =
+                difference(baseline, &[now]).is_worth_measuring_again(Threshold::parse(limit).ok());
+            assert_eq!(is_worth, expected, "{} {limit}", now.min);
         }
     }
 }

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use crate::args::threshold::{Limits, Threshold};
 use crate::formats::compare::baseline::Baseline;
 use crate::formats::compare::difference::{Difference, Figure, Finding, Obstacle, percent_text};
-use crate::formats::compare::entry::Entry;
+use crate::formats::compare::entry::{Entry, Figures};
 use crate::formats::compare::new_process::Job;
+use crate::formats::compare::reading::{Drift, MIN_NOISE, Reading};
 use crate::formats::compare::sweep::Point;
 use crate::formats::compare::times::processor;
 use crate::gate::Verdict;
@@ -20,7 +21,7 @@ use crate::page::{escape, table_row};
 const MAX_PROCESSES: usize = 6;
 
 /// No further process is started after this many in a row have found the machine busy.
-const MAX_BUSY_PROCESSES: usize = 2;
+const MAX_BUSY_PROCESSES: usize = 3;
 
 const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
     exceeds the noise.";
@@ -121,7 +122,7 @@ impl Differences {
             let is_open = differences
                 .rows
                 .iter()
-                .any(Difference::is_worth_measuring_again);
+                .any(|row| row.is_worth_measuring_again(self.limit_of(row)));
             let busy = processes
                 .iter()
                 .rev()
@@ -144,13 +145,18 @@ impl Differences {
         let main_names = FormatVariant::COMPARED.map(FormatVariant::name);
         let has_times = self.limits.is_none_or(|limits| limits.time.is_some());
         let is_other_processor = self.baseline.processor != processor();
+        let drifts: Vec<_> = processes
+            .iter()
+            .map(|now| Drift::between(saved, now))
+            .collect();
         let mut rows = Vec::new();
         for Entry { name, figures } in saved {
             let now: Vec<_> = processes
                 .iter()
-                .filter_map(|entries| Entry::find(entries, name)?.figures)
+                .zip(&drifts)
+                .filter_map(|(entries, drift)| Some((Entry::find(entries, name)?.figures?, *drift)))
                 .collect();
-            let Some((before, first)) = figures.as_ref().zip(now.first()) else {
+            let Some((before, (first, _))) = figures.as_ref().zip(now.first()) else {
                 continue;
             };
             let is_shown = self.has_all_times || main_names.contains(name);
@@ -158,12 +164,29 @@ impl Differences {
             if is_shown || size.is_real() {
                 rows.push(size);
             }
-            if is_shown && has_times {
-                for mut time in Difference::of_times(name, before, &now) {
+            if !is_shown || !has_times {
+                continue;
+            }
+            for figure in [Figure::Encode, Figure::Decode] {
+                let read = |figures: &Figures, drift| {
+                    let time = if figure == Figure::Encode {
+                        figures.encode
+                    } else {
+                        figures.decode
+                    };
+                    Reading::new(time, figures.conditions, drift)
+                };
+                let readings: Vec<_> = now
+                    .iter()
+                    .map(|(figures, drift)| read(figures, *drift))
+                    .collect();
+                if let Some(mut row) =
+                    Difference::of_time(name, figure, read(before, Drift::default()), &readings)
+                {
                     if is_other_processor {
-                        time.obstacle = Some(Obstacle::OtherProcessor);
+                        row.obstacle = Some(Obstacle::OtherProcessor);
                     }
-                    rows.push(time);
+                    rows.push(row);
                 }
             }
         }
@@ -217,7 +240,7 @@ impl Differences {
                         batch.describe(row),
                         row.change_text()
                     )),
-                    Finding::TooNoisy => noisy.push((batch, row)),
+                    Finding::TooNoisy => noisy.push((batch, row, limit)),
                     Finding::Within | Finding::Incomparable(_) => {}
                 }
             }
@@ -243,6 +266,19 @@ impl Differences {
         escape_control(&origin).into_owned()
     }
 
+    /// Says by how much the times are corrected. `None` if that is within the least noise.
+    fn describe_drift(&self) -> Option<String> {
+        let drifts = self.rows().map(|row| row.drift);
+        let drift = drifts.max_by(|a, b| a.abs().total_cmp(&b.abs()))?;
+        (drift.abs() > MIN_NOISE).then(|| {
+            format!(
+                "The whole machine was up to {} {} than for the baseline, and the new times are corrected for that.",
+                percent_text(100.0 * drift.abs()),
+                if drift > 0.0 { "slower" } else { "faster" }
+            )
+        })
+    }
+
     /// The sentences below the tables.
     fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
@@ -264,6 +300,7 @@ impl Differences {
         let mut times = self.rows().filter(|row| row.figure != Figure::Size);
         if times.any(|row| row.obstacle.is_none()) {
             notes.push(TIMES_NOTE.to_owned());
+            notes.extend(self.describe_drift());
             notes.push(format!(
                 "{sizes}, and {} really changed.",
                 changed(false, "time")
@@ -360,24 +397,19 @@ fn was_busy(entries: &[Entry]) -> bool {
 }
 
 /// Says how many times were too noisy for their limit, and why. `None` if there are none.
-fn describe_noise(noisy: &[(&BatchDifferences, &Difference)]) -> Option<String> {
+fn describe_noise(noisy: &[(&BatchDifferences, &Difference, Threshold)]) -> Option<String> {
     let reach = |row: &Difference| (row.value + row.noise) / row.baseline;
-    let (batch, row) = noisy
+    let (batch, row, limit) = noisy
         .iter()
-        .max_by(|(_, a), (_, b)| reach(a).total_cmp(&reach(b)))?;
-    let advice = if row.is_dominated_by_drift() {
-        format!(
-            "The whole machine is {} {} than for the baseline, so save a new one.",
-            percent_text(100.0 * row.drift.abs()),
-            if row.drift > 0.0 { "slower" } else { "faster" }
-        )
+        .max_by(|(_, a, _), (_, b, _)| reach(a).total_cmp(&reach(b)))?;
+    let advice = if row.is_baseline_too_noisy(*limit) {
+        "Raise the limit for times, or save the baseline with more --rounds on an idle machine."
     } else {
-        "Raise the limit for times, or measure both on an idle machine with more --rounds."
-            .to_owned()
+        "Raise the limit for times, or try again when the machine is as steady as it was for the baseline."
     };
     Some(format!(
-        "The noise could hide a growth of {}. The {} has changed by {}, with a noise of {}. {advice}",
-        counted(noisy.len() as u64, "time"),
+        "The noise could hide a growth in {} of the times. The {} has changed by {}, with a noise of {}. {advice}",
+        noisy.len(),
         batch.describe(row),
         row.change_text(),
         row.noise_text()

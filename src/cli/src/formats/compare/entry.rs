@@ -39,21 +39,17 @@ pub(super) struct Conditions {
     pub machine_was_busy: Option<bool>,
     pub times_include_page_faults: bool,
     /// Releases before 0.8.0 have not measured the fixed work.
-    pub fixed_work_us: Option<f64>,
+    pub fixed_work_us: Option<Micros>,
 }
 
 impl Entry {
     pub(super) fn new(name: &str, measured: Option<&Measurement>, rounds: Rounds) -> Self {
-        let micros = |timing: Timing| Micros {
-            min: timing.min * 1e6,
-            median: timing.median * 1e6,
-        };
         Self {
             name: name.to_owned(),
             figures: measured.map(|measured| Figures {
                 bytes: measured.bytes,
-                encode: micros(measured.encode),
-                decode: micros(measured.decode),
+                encode: measured.encode.into(),
+                decode: measured.decode.into(),
                 conditions: Conditions::of(rounds),
             }),
         }
@@ -71,13 +67,25 @@ impl Entry {
     }
 }
 
+impl From<Timing> for Micros {
+    fn from(timing: Timing) -> Self {
+        Self {
+            min: timing.min * 1e6,
+            median: timing.median * 1e6,
+        }
+    }
+}
+
 impl Conditions {
     pub(super) fn of(rounds: Rounds) -> Self {
         Self {
             rounds: rounds.count,
             machine_was_busy: rounds.was_busy(),
             times_include_page_faults: rounds.has_page_faults,
-            fixed_work_us: Some(rounds.fixed_work.as_secs_f64() * 1e6),
+            fixed_work_us: Some(Micros {
+                min: rounds.fastest_fixed_work.as_secs_f64() * 1e6,
+                median: rounds.median_fixed_work.as_secs_f64() * 1e6,
+            }),
         }
     }
 

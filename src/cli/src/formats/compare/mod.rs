@@ -17,6 +17,7 @@ mod formats;
 mod generator;
 pub(crate) mod new_process;
 mod page;
+mod reading;
 mod renewals;
 mod results;
 mod sketches;
