@@ -143,7 +143,7 @@ fn gate_cannot_tell_if_it_could_have_missed_a_growth() {
     let path = folder.path();
     save_single(path, |_| {});
     edit(path, |report| {
-        report["fixed_work_us"] = json!({"min": 30, "median": 60})
+        report["fixed_work_us"] = json!({"min": 30, "median": 60});
     });
     for (flags, reason) in [
         (
