@@ -27,6 +27,10 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let mut rest = text;
     loop {
         let (term, following) = split_first_term(rest);
+        // humantime would read `10M` as ten months, although it is more likely a slip for minutes.
+        if term.trim_matches(|c: char| !c.is_alphabetic()) == "M" {
+            return Err(InvalidDuration::Malformed);
+        }
         let time = humantime::parse_duration(term).map_err(|error| match error {
             DurationError::NumberOverflow => InvalidDuration::OutOfRange,
             _ => InvalidDuration::Malformed,
@@ -65,6 +69,14 @@ mod tests {
         for text in ["", "5", "s", "-1s", "1m30", "1m,30s", "1m.5s", "1é2s"] {
             assert_eq!(parse(text), Err(InvalidDuration::Malformed), "{text}");
         }
+    }
+
+    #[test]
+    fn capital_m_is_neither_months_nor_minutes() {
+        for text in ["10M", "10 M ", "1.5M", "1h 5M", "5M30s"] {
+            assert_eq!(parse(text), Err(InvalidDuration::Malformed), "{text}");
+        }
+        assert_eq!(parse("1month"), Ok(Duration::from_secs(2_630_016)));
     }
 
     #[test]
