@@ -39,7 +39,7 @@ fn invalid_store_arguments_are_refused() {
             "expected sled, memory or etcd://",
         ),
         (
-            vec!["driver", "--user", "root:secret"],
+            vec!["driver", "--user", "root"],
             "--user requires --store etcd://",
         ),
         (
@@ -47,7 +47,7 @@ fn invalid_store_arguments_are_refused() {
             "--etcd-cacert requires --store etcd://",
         ),
         (
-            vec!["run", "--user", "root:secret"],
+            vec!["run", "--user", "root"],
             "remove --user, or use `leasehold driver`",
         ),
         (vec!["leases", "--store", "sled"], "etcd://host:port"),

@@ -208,9 +208,21 @@ fn password_is_sent_but_neither_printed_nor_stored() {
         "zone 1: Z",
     );
     assert!(!format!("{:?}", record(&folder)).contains("xyzzy"));
-    import(&url, "--user admin:xyzzy --json", 0, "voters");
+    let password = format!("--password-file {}", file.display());
+    import(
+        &url,
+        &format!("--user admin {password} --json"),
+        0,
+        "voters",
+    );
     import(&url, "", 1, "requires a login");
-    import(&url, "--user :xyzzy", 1, "refused the login");
+    import(
+        &url,
+        &format!("--user other {password}"),
+        1,
+        "refused the login",
+    );
+    import(&url, "--user admin:xyzzy", 2, "must have no password");
     import(&url, "--user admin xyzzy", 2, "has no password");
     import(&url, "--password=xyzzy", 2, "--password-file");
     import(&url, "http://admin:xyzzy@db", 2, "use --ignite");
@@ -223,7 +235,12 @@ fn password_is_sent_but_neither_printed_nor_stored() {
         "line 1",
     );
     let echo = serve(|_, head, stream| send(stream, &json!({"status": 400, "detail": head})));
-    import(&echo, "--user admin:xyzzy", 1, "400 Bad Request");
+    import(
+        &echo,
+        &format!("--user admin {password}"),
+        1,
+        "400 Bad Request",
+    );
 }
 
 #[test]

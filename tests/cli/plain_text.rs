@@ -44,10 +44,10 @@ fn commands_connect_only_with_the_flag() {
     if cfg!(feature = "etcd") {
         commands.extend([
             "leases --store etcd://ADDRESS --user a --password-file secret",
-            "verify --store etcd://ADDRESS --user a:b",
-            "init --store etcd://ADDRESS --user a:b",
-            "store-bench --store etcd://ADDRESS --user a:b",
-            "driver --listen 127.0.0.1:0 --store etcd://ADDRESS --user a:b",
+            "verify --store etcd://ADDRESS --user a --password-file secret",
+            "init --store etcd://ADDRESS --user a --password-file secret",
+            "store-bench --store etcd://ADDRESS --user a --password-file secret",
+            "driver --listen 127.0.0.1:0 --store etcd://ADDRESS --user a --password-file secret",
         ]);
     }
     for arguments in commands {

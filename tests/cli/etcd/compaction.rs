@@ -7,7 +7,7 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_test_util::etcd::{Etcd, write_history};
 use leasehold_test_util::wait_until;
 
-use crate::support::command::{Outcome, command, leasehold};
+use crate::support::command::{Outcome, command, leasehold, run_command};
 use crate::support::processes::{Instance, start_run};
 
 fn shared_etcd() -> Etcd {
@@ -69,16 +69,17 @@ fn init_names_the_role_that_a_limited_user_lacks() {
     drop(etcd.open("warm"));
     etcd.enable_users(&["ours/", "leasehold-retention:"]);
     let store = etcd.address("ours");
-    let init = |user: &str| {
-        leasehold(
+    let init = |user: &str, flags: &str| {
+        let mut init = command(
             ".",
-            &format!("init --tables 1 --store {store} --user {user}"),
-        )
+            format!("init --tables 1 --store {store} {flags}").trim_end(),
+        );
+        run_command(init.env("ETCDCTL_USER", user))
     };
-    assert_is_refused(&init("keeper:word"), "role `root`");
-    let as_root = init("root:secret").expect_code(0);
+    assert_is_refused(&init("keeper:word", ""), "role `root`");
+    let as_root = init("root:secret", "").expect_code(0);
     assert!(!as_root.stderr.contains("`root`"), "{as_root:?}");
-    let changed = init("keeper:word --change-cluster").expect_code(0);
+    let changed = init("keeper:word", "--change-cluster").expect_code(0);
     assert!(changed.stderr.contains("`root`"), "{changed:?}");
 }
 

@@ -5,7 +5,7 @@ use leasehold_test_util::etcd::{Etcd, put};
 use leasehold_test_util::{RunningProcess, wait_until};
 use serde_json::{Value, json};
 
-use crate::support::command::{command, leasehold};
+use crate::support::command::{command, leasehold, run_command};
 use crate::support::processes::{Instance, Node, start_run};
 
 /// Starts an etcd with a cluster. Also returns the address of the cluster.
@@ -86,9 +86,15 @@ fn starting_driver_waits_while_etcd_is_full() {
 fn starting_driver_waits_for_a_permission_but_not_for_a_login() {
     let (etcd, store) = etcd_with_cluster(&[]);
     etcd.enable_users(&[]);
-    let wrong = format!("driver --listen 127.0.0.1:0 --store {store} --user keeper:wrong");
-    leasehold(".", &wrong).expect_code(1);
-    let (_driver, url) = start_driver(&store, "--user keeper:word");
+    let driver = format!("driver --listen 127.0.0.1:0 --store {store} --user keeper");
+    let refused = leasehold(".", &format!("{driver}:xyzzy")).expect_code(2);
+    assert!(
+        refused.stderr.contains("must have no password"),
+        "{refused:?}"
+    );
+    assert!(!refused.stderr.contains("xyzzy"), "{refused:?}");
+    run_command(command(".", &driver).env("ETCDCTL_PASSWORD", "wrong")).expect_code(1);
+    let (_driver, url, _) = start_run(command(".", &driver).env("ETCDCTL_PASSWORD", "word"));
     until_readiness_is(&url, "permission denied");
     etcd.etcdctl(&["--user=root:secret", "user", "grant-role", "keeper", "root"]);
     until_ready(&url);

@@ -11,7 +11,7 @@ use leasehold_embed::http_client::ServerUrl;
 use leasehold_format::duration;
 use leasehold_ignite::RestApi;
 
-use crate::args::store::{env_variable, first_line};
+use crate::args::password::{check_has_no_password, read_password};
 use crate::args::tls::{TlsFileArgs, server_url};
 use crate::output::CommandError;
 
@@ -21,9 +21,8 @@ pub(crate) struct IgniteArgs {
     /// Read the running cluster from the REST API of one of its nodes, such as http://HOST:10300
     #[arg(long, value_name = "URL")]
     ignite: Option<String>,
-    /// Ignite user, for basic authentication. Avoid giving the password here, because other users
-    /// of this machine can see the command line
-    #[arg(long, value_name = "NAME[:PASSWORD]", requires = "ignite")]
+    /// Ignite user, for basic authentication
+    #[arg(long, value_name = "NAME", requires = "ignite")]
     user: Option<String>,
     /// File with the password on its first line. You can also put the password itself into
     /// LEASEHOLD_IGNITE_PASSWORD
@@ -69,18 +68,12 @@ impl IgniteArgs {
         Ok(Some(RestApi::new(url, user, &tls, self.timeout)))
     }
 
-    /// Returns the user name and the password. The password comes from `--user NAME:PASSWORD`, or
-    /// else from `--password-file`, or else from the environment.
+    /// Returns the user name and the password. The password comes from `--password-file`, or else
+    /// from the environment.
     fn login<'a>(&self, user: &'a str) -> Result<(&'a str, String), CommandError> {
-        let login = match (user.split_once(':'), &self.password_file) {
-            (Some((name, password)), _) => Some((name, password.to_owned())),
-            (None, Some(file)) => Some((user, first_line(file)?)),
-            (None, None) => {
-                env_variable("LEASEHOLD_IGNITE_PASSWORD").map(|password| (user, password))
-            }
-        };
-        let why =
-            "--user has no password: set it with --password-file or LEASEHOLD_IGNITE_PASSWORD";
-        login.ok_or_else(|| CommandError::Usage(why.to_owned()))
+        const VARIABLE: &str = "LEASEHOLD_IGNITE_PASSWORD";
+        check_has_no_password(user, VARIABLE)?;
+        let password = read_password(self.password_file.as_deref(), VARIABLE)?;
+        Ok((user, password))
     }
 }

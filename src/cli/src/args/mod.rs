@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod ignite;
 pub(crate) mod leases;
 pub(crate) mod operations;
+mod password;
 pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod store;

@@ -3,7 +3,6 @@
 //! The flags for etcd have the environment variables of `etcdctl`. They also have its names, but
 //! those for TLS begin with `--etcd-`, because leasehold has TLS flags of its own.
 
-use std::fmt;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -18,8 +17,8 @@ use leasehold_metadata::start::check_restore_finished;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
 
+use crate::args::password::{check_has_no_password, env_variable, read_password};
 use crate::args::tls::TransportArgs;
-use crate::input::{MAX_SETTINGS_BYTES, read_text};
 use crate::output::CommandError;
 
 /// The help of `--store` for a command that can't use etcd.
@@ -95,10 +94,9 @@ struct EtcdArgs {
     /// Private key of the client certificate [env: ETCDCTL_KEY]
     #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// etcd user. Avoid giving the password here, because other users of this machine can see the
-    /// command line [env: ETCDCTL_USER]
-    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "NAME[:PASSWORD]")]
-    user: Option<UserArg>,
+    /// etcd user [env: ETCDCTL_USER]
+    #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "NAME")]
+    user: Option<String>,
     /// File with the password on its first line. You can also put the password itself into
     /// ETCDCTL_PASSWORD
     #[arg(long, hide_short_help = true, help_heading = ETCD_HEADING, value_name = "FILE")]
@@ -124,37 +122,6 @@ impl FromStr for StoreChoice {
                 address.map(Self::Etcd)
             }
             _ => Err("expected sled, memory or etcd://HOST:PORT/PREFIX".to_owned()),
-        }
-    }
-}
-
-/// `NAME` or `NAME:PASSWORD`. `Debug` hides the password.
-#[derive(Clone)]
-struct UserArg {
-    name: String,
-    password: Option<String>,
-}
-
-impl fmt::Debug for UserArg {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
-
-impl FromStr for UserArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (name, password) = match text.split_once(':') {
-            Some((name, password)) => (name, Some(password.to_owned())),
-            None => (text, None),
-        };
-        match name {
-            "" => Err("the user name is empty".to_owned()),
-            name => Ok(Self {
-                name: name.to_owned(),
-                password,
-            }),
         }
     }
 }
@@ -280,14 +247,7 @@ impl EtcdArgs {
         if !transport.insecure_transport {
             check_password_is_encrypted(&options)?;
         }
-        // The etcd client reads the password file again for each login, so it gets the file only if
-        // the password came from there. A password in `--user` overrides the file.
-        let is_in_use = |file: &PathBuf| {
-            file.is_file()
-                && first_line(file).ok().as_ref()
-                    == options.user.as_ref().map(|user| &user.password)
-        };
-        options.password_file = self.password_file.clone().filter(is_in_use);
+        options.password_file.clone_from(&self.password_file);
         Ok(options)
     }
 
@@ -316,29 +276,23 @@ impl EtcdArgs {
     }
 
     fn user(&self) -> Result<Option<User>, CommandError> {
-        let from_variable = || {
-            env_variable("ETCDCTL_USER")
-                .map(|user| user.parse())
-                .transpose()
-        };
-        let user = match &self.user {
-            Some(user) => Some(user.clone()),
-            None => from_variable()
-                .map_err(|why| CommandError::Usage(format!("ETCDCTL_USER: {why}")))?,
-        };
-        let Some(UserArg { name, password }) = user else {
+        const VARIABLE: &str = "ETCDCTL_PASSWORD";
+        if let Some(user) = &self.user {
+            check_has_no_password(user, VARIABLE)?;
+        }
+        let Some(user) = self.user.clone().or_else(|| env_variable("ETCDCTL_USER")) else {
             return Ok(None);
         };
-        let password = match (password, &self.password_file) {
-            (Some(password), _) => Some(password),
-            (None, Some(file)) => Some(first_line(file)?),
-            (None, None) => env_variable("ETCDCTL_PASSWORD"),
+        // As for etcdctl, the variable can be `NAME:PASSWORD`.
+        let (name, password) = match (user.split_once(':'), self.password_file.as_deref()) {
+            (Some((name, password)), None) => (name, password.to_owned()),
+            (Some((name, _)), file) => (name, read_password(file, VARIABLE)?),
+            (None, file) => (user.as_str(), read_password(file, VARIABLE)?),
         };
-        let password = password.ok_or_else(|| {
-            CommandError::Usage(format!(
-                "no password for user {name}: set it with --password-file or ETCDCTL_PASSWORD"
-            ))
-        })?;
+        if name.is_empty() {
+            return Err(CommandError::Usage("the user name is empty".to_owned()));
+        }
+        let name = name.to_owned();
         Ok(Some(User { name, password }))
     }
 }
@@ -362,19 +316,6 @@ fn check_password_is_encrypted(options: &EtcdOptions) -> Result<(), CommandError
     Ok(())
 }
 
-pub(super) fn env_variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-pub(super) fn first_line(file: &Path) -> Result<String, CommandError> {
-    let text = read_text(file, MAX_SETTINGS_BYTES);
-    let text = text.map_err(|error| {
-        let file = file.display();
-        CommandError::Usage(format!("can't read the password file {file}: {error}"))
-    })?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -391,13 +332,5 @@ mod tests {
         for bad in ["", "sledge", "etcd", "etcd://", "http://localhost:2379"] {
             assert!(bad.parse::<StoreChoice>().is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn debug_output_hides_password() {
-        let user: UserArg = "root:se:cret".parse().unwrap();
-        assert_eq!(user.password.as_deref(), Some("se:cret"));
-        assert_eq!(format!("{user:?}"), "root");
-        assert!(":secret".parse::<UserArg>().is_err());
     }
 }
