@@ -251,6 +251,41 @@ fn open_connection_ends_only_when_its_authority_is_removed() {
 
 #[test]
 #[ignore = "needs openssl"]
+fn authority_is_trusted_only_while_it_is_in_its_file() {
+    let directory = certificates();
+    let path = directory.path();
+    let read = |name| std::fs::read_to_string(path.join(name)).unwrap();
+    let write = |name, text: &str| std::fs::write(path.join(name), text).unwrap();
+    let remove = |name| std::fs::remove_file(path.join(name)).unwrap();
+    let [own, other] = ["ca.pem", "other-ca.pem"].map(read);
+    write("trusted.pem", &own);
+    let server = flags("server").replace("ca.pem", "trusted.pem");
+    let driver = format!("driver {SMALL_CLUSTER} --client-cert-auth {server}");
+    let driver = BackgroundProcess::start(&mut command(path, &driver));
+    let url = driver.wait_for_log("listening on ");
+    let client = BlockingHttpClient::new(None, &load(path, "reader"), TIMEOUT).unwrap();
+    let is_admitted = || status(&client, "get", &url, "/v1/status") == 200;
+
+    let damaged = "-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----\n";
+    let removals: [&dyn Fn(); 4] = [
+        &|| write("trusted.pem", ""),
+        &|| remove("trusted.pem"),
+        &|| write("trusted.pem", &format!("{other}{damaged}")),
+        &|| {
+            remove("server.key");
+            write("trusted.pem", &other);
+        },
+    ];
+    for remove_authority in removals {
+        wait_until("the client is admitted", is_admitted);
+        remove_authority();
+        wait_until("the client is refused", || !is_admitted());
+        write("trusted.pem", &format!("{damaged}{own}"));
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
 fn server_and_client_follow_their_files_and_report_the_expiry() {
     let [directory, old, new] = [(); 3].map(|()| certificates());
     let install = |from: &TempDir, files: &[&str]| {

@@ -61,13 +61,13 @@ impl BearerTokens {
             parse(&text_of(contents)).map_err(|reason| CredentialsError::new(&file, reason))
         };
         // A typing error in one line must not disconnect the nodes of all other lines.
-        let keep_valid_lines = |error, contents: &[Vec<u8>]| {
+        let keep_valid_lines = |error, contents: &[Vec<u8>], _| {
             let tokens: Arc<[_]> = parse_lines(&text_of(contents)).flatten().collect();
             warn!(
                 valid_tokens = tokens.len(),
                 "a token file is not valid, so repair it before the next start: {error}"
             );
-            Some(tokens)
+            tokens
         };
         Reloaded::load(paths, parse, keep_valid_lines, |_| ()).map(Self)
     }

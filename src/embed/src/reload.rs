@@ -43,7 +43,7 @@ impl CredentialsError {
 }
 
 /// The contents of some files, in the order of their paths.
-type Contents = Result<Vec<Vec<u8>>, CredentialsError>;
+type Contents = Vec<Result<Vec<u8>, CredentialsError>>;
 
 /// The value that was last parsed from some files, and how often it has been replaced.
 /// Clones share both.
@@ -59,19 +59,23 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
     /// Reads the files, and then polls them until all clones are dropped. That has its own thread,
     /// so a file system that hangs delays no request. `on_poll` gets the value in use at each poll.
     ///
-    /// If the files become unreadable or invalid, `on_invalid` gets the error and what could be
-    /// read. It must log a warning. It returns the new value, or `None` to keep the previous one.
+    /// If a file becomes unreadable or invalid, `on_invalid` gets the error, the contents of all
+    /// files and the value in use. An unreadable file counts as empty. `on_invalid` must log a
+    /// warning, and returns the new value.
     #[allow(clippy::disallowed_methods, reason = "files change in real time")]
     pub(crate) fn load(
         paths: Vec<PathBuf>,
         parse: impl Fn(&[Vec<u8>]) -> Result<T, CredentialsError> + Send + 'static,
-        on_invalid: impl Fn(CredentialsError, &[Vec<u8>]) -> Option<T> + Send + 'static,
+        on_invalid: impl Fn(CredentialsError, &[Vec<u8>], T) -> T + Send + 'static,
         mut on_poll: impl FnMut(&T) + Send + 'static,
     ) -> Result<Self, CredentialsError> {
-        let contents = read(&paths)?;
+        let parse = move |contents: &Contents| {
+            parse(&contents.iter().cloned().collect::<Result<Vec<_>, _>>()?)
+        };
+        let contents: Contents = paths.iter().map(|path| read(path)).collect();
         let value = Self::fixed(parse(&contents)?);
         let shared = Arc::downgrade(&value.0);
-        let mut changes = ChangeDetector::new(Ok(contents));
+        let mut changes = ChangeDetector::new(contents);
         // If a path is a pipe, it can be read only once, so the value is never reloaded.
         let are_files = paths.iter().all(|path| path.is_file());
         let poll = move || {
@@ -79,16 +83,14 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
                 on_poll(&value.get());
                 thread::sleep(POLL_INTERVAL);
                 if are_files && let Some(contents) = changes.observe(read_again(&paths)) {
-                    let parsed = contents.as_deref().map_err(Clone::clone).and_then(&parse);
-                    match parsed {
+                    match parse(&contents) {
                         Ok(new) => {
                             value.set(new);
                             info!(files = ?paths, "changed credentials are in use");
                         }
                         Err(error) => {
-                            if let Some(new) = on_invalid(error, &contents.unwrap_or_default()) {
-                                value.set(new);
-                            }
+                            let readable = contents.into_iter().map(Result::unwrap_or_default);
+                            value.set(on_invalid(error, &Vec::from_iter(readable), value.get()));
                         }
                     }
                 }
@@ -119,22 +121,22 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
     }
 }
 
-fn read(paths: &[PathBuf]) -> Contents {
-    let read = |path: &PathBuf| {
-        let text = File::open(path).and_then(|file| read_text(file, MAX_FILE_BYTES));
-        text.map(String::into_bytes)
-            .map_err(|error| CredentialsError::new(path, error))
-    };
-    paths.iter().map(read).collect()
+fn read(path: &Path) -> Result<Vec<u8>, CredentialsError> {
+    let text = File::open(path).and_then(|file| read_text(file, MAX_FILE_BYTES));
+    text.map(String::into_bytes)
+        .map_err(|error| CredentialsError::new(path, error))
 }
 
 /// Reads paths that were regular files at the start. If one has become a named pipe, opening it
 /// would block, and no later change would be noticed.
 fn read_again(paths: &[PathBuf]) -> Contents {
-    match paths.iter().find(|path| path.exists() && !path.is_file()) {
-        Some(path) => Err(CredentialsError::new(path, "it is no longer a file")),
-        None => read(paths),
-    }
+    let read = |path: &PathBuf| {
+        if path.exists() && !path.is_file() {
+            return Err(CredentialsError::new(path, "it is no longer a file"));
+        }
+        read(path)
+    };
+    paths.iter().map(read).collect()
 }
 
 /// Reports changed contents when two successive reads agree. A single read could catch a file
@@ -179,12 +181,12 @@ mod tests {
     fn tokens_and_certificates_are_read_without_a_byte_order_mark() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "\u{feff}secret").unwrap();
-        assert_eq!(read(&[file.path().to_owned()]).unwrap(), [b"secret"]);
+        assert_eq!(read(file.path()).unwrap(), b"secret");
     }
 
     #[test]
     fn only_stable_contents_are_reported_and_only_once() {
-        let contents = |text: &str| Ok(vec![text.into()]);
+        let contents = |text: &str| vec![Ok(text.into())];
         let mut changes = ChangeDetector::new(contents("old"));
         let reads = ["old", "", "old", "old", "ne", "new", "new", "new"];
         let reported = reads
@@ -195,7 +197,7 @@ mod tests {
 
     #[test]
     fn contents_that_keep_changing_are_reported() {
-        let contents = |number: u8| Ok(vec![vec![number]]);
+        let contents = |number: u8| vec![Ok(vec![number])];
         let mut changes = ChangeDetector::new(contents(0));
         let reported = (1..=9).filter_map(|number| changes.observe(contents(number)));
         assert_eq!(reported.collect::<Vec<_>>(), [4, 8].map(contents));

@@ -21,6 +21,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
     ClientConfig, ConfigBuilder, ConfigSide, Error, RootCertStore, ServerConfig, WantsVerifier,
     WantsVersions,
@@ -58,7 +59,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Reads the files. Valid changes of them apply to new connections within about a second.
+    /// Reads the files. Changes of them apply to new connections within about a second.
     /// With `client_cert_auth` the server requires certificates of a trusted authority.
     ///
     /// # Errors
@@ -66,17 +67,35 @@ impl Tls {
     pub fn load(files: &TlsFiles, client_cert_auth: bool) -> Result<Self, TlsError> {
         let mut paths = vec![files.trusted_ca.clone()];
         paths.extend(files.identity.clone().into_iter().flat_map(<[_; 2]>::from));
+        let parse = {
+            let files = files.clone();
+            move |contents: &[Vec<u8>]| {
+                let authorities = Authorities::parse(&files.trusted_ca, contents.first())?;
+                let identity = Identity::parse(&files, contents)?;
+                Ok(Arc::new(Configs::new(
+                    authorities,
+                    identity,
+                    client_cert_auth,
+                )))
+            }
+        };
         let files = files.clone();
+        // An authority is trusted only while it is in its file. The process keeps its own
+        // certificate, though, because a certificate and its key can't be replaced at one moment.
+        let keep_valid_parts = move |error, contents: &[Vec<u8>], previous: Arc<Configs>| {
+            let authorities = Authorities::valid_in(&files.trusted_ca, contents.first());
+            warn!(
+                trusted_authorities = authorities.roots.len(),
+                "a TLS file is not valid, so repair it before the next start: {error}"
+            );
+            let identity =
+                Identity::parse(&files, contents).unwrap_or_else(|_| previous.identity.clone());
+            Arc::new(Configs::new(authorities, identity, client_cert_auth))
+        };
         let mut warnings = ExpiryWarnings::default();
-        let configs = Reloaded::load(
-            paths,
-            move |contents| Configs::parse(&files, contents, client_cert_auth).map(Arc::new),
-            |error, _| {
-                warn!("changed TLS files are not valid, the previous ones stay in use: {error}");
-                None
-            },
-            move |configs| warnings.update(&configs.validities, certificate_clock()),
-        );
+        let configs = Reloaded::load(paths, parse, keep_valid_parts, move |configs| {
+            warnings.update(&configs.validities, certificate_clock())
+        });
         Ok(Self {
             configs: Some(configs.map_err(|error| TlsError::File(error.path, error.reason))?),
             verifies_clients: client_cert_auth,
@@ -134,7 +153,9 @@ impl Tls {
     /// process. The client expects a name from that certificate instead of the URL's host, so it
     /// also works at an address that the certificate does not name, such as a loopback address.
     pub fn for_own_server(mut self) -> Self {
-        self.server_name = self.configs().and_then(|configs| configs.own_name.clone());
+        self.server_name = self
+            .configs()
+            .and_then(|configs| configs.identity.as_ref()?.name.clone());
         self
     }
 
@@ -169,9 +190,12 @@ impl Tls {
         stream: impl Stream,
     ) -> io::Result<(Box<dyn Stream>, Option<ClientCertificate>)> {
         let reloads = self.reloads();
-        let Some(config) = self.configs().and_then(|configs| configs.server.clone()) else {
+        let Some(configs) = self.configs().filter(|configs| configs.identity.is_some()) else {
             return Ok((Box::new(stream), None));
         };
+        let server = configs.server.as_ref();
+        let server = server.ok_or_else(|| io::Error::other("no authority is trusted"))?;
+        let config = Arc::clone(&server.config);
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates();
         let certificate = chain.and_then(|chain| client_certificate(chain, reloads));
@@ -183,23 +207,32 @@ impl Tls {
 #[derive(Debug)]
 struct Configs {
     client: Arc<ClientConfig>,
-    server: Option<Arc<ServerConfig>>,
-    /// A name in the certificate of this process.
-    own_name: Option<ServerName<'static>>,
+    /// `None` if the process has no certificate, or requires certificates but trusts no authority.
+    server: Option<Server>,
+    identity: Option<Identity>,
     validities: Vec<CertificateValidity>,
-    client_verifier: Arc<dyn ClientCertVerifier>,
     /// The results of [`trusts`](Self::trusts), which a server needs several times a second for
     /// each connection that is older than these configurations.
     verdicts: Mutex<BTreeMap<Arc<[Vec<u8>]>, bool>>,
 }
 
+#[derive(Debug)]
+struct Server {
+    config: Arc<ServerConfig>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+}
+
 impl Configs {
     /// Whether a handshake would accept a client with this chain of certificates.
     fn trusts(&self, chain: &Arc<[Vec<u8>]>) -> bool {
+        let Some(server) = &self.server else {
+            return false;
+        };
         let verify = || {
             let chain: Vec<_> = chain.iter().map(|der| der.as_slice().into()).collect();
             chain.split_first().is_some_and(|(own, intermediates)| {
-                self.client_verifier
+                server
+                    .client_verifier
                     .verify_client_cert(own, intermediates, UnixTime::now())
                     .is_ok()
             })
@@ -208,76 +241,122 @@ impl Configs {
         *verdicts.entry(Arc::clone(chain)).or_insert_with(verify)
     }
 
-    /// Builds the configurations. `contents` has the bytes of the files in this order: the trusted
-    /// authorities, then the certificate and its key, if there are any.
-    fn parse(
-        files: &TlsFiles,
-        contents: &[Vec<u8>],
-        client_cert_auth: bool,
-    ) -> Result<Self, CredentialsError> {
-        let ca_file = &files.trusted_ca;
-        let mut roots = RootCertStore::empty();
-        let authorities = parse_pem(ca_file, contents.first(), "certificate")?;
-        // Only the authority that expires last counts for the warnings. While an authority is being
-        // replaced, the file also has the old one, whose expiry does no harm.
-        let newest = authorities
-            .iter()
-            .filter_map(|certificate| validity(ca_file, certificate))
-            .max_by_key(|validity| validity.until);
-        let mut validities = Vec::from_iter(newest);
-        for certificate in authorities {
-            roots
-                .add(certificate)
-                .map_err(|_| invalid_certificate(ca_file))?;
-        }
-        let roots = Arc::new(roots);
+    fn new(authorities: Authorities, identity: Option<Identity>, client_cert_auth: bool) -> Self {
+        let roots = Arc::new(authorities.roots);
         let client = client_builder(Arc::clone(&roots));
+        let client = match &identity {
+            Some(identity) => client.with_client_cert_resolver(identity.key.clone()),
+            None => client.with_no_client_auth(),
+        };
+        // The builder fails only if there is no authority.
+        let client_verifier = if client_cert_auth {
+            WebPkiClientVerifier::builder_with_provider(roots, provider())
+                .build()
+                .ok()
+        } else {
+            Some(WebPkiClientVerifier::no_client_auth())
+        };
+        let server = identity.as_ref().zip(client_verifier);
+        let server = server.map(|(identity, client_verifier)| {
+            let config = with_versions(ServerConfig::builder_with_provider(provider()))
+                .with_client_cert_verifier(Arc::clone(&client_verifier))
+                .with_cert_resolver(identity.key.clone());
+            Server {
+                config: Arc::new(config),
+                client_verifier,
+            }
+        });
+        let own_validity = identity
+            .as_ref()
+            .and_then(|identity| identity.validity.clone());
+        Self {
+            client: Arc::new(client),
+            server,
+            identity,
+            validities: authorities
+                .validity
+                .into_iter()
+                .chain(own_validity)
+                .collect(),
+            verdicts: Mutex::default(),
+        }
+    }
+}
+
+/// The certificate authorities that a process trusts.
+struct Authorities {
+    roots: RootCertStore,
+    /// The validity of the authority that expires last. While an authority is being replaced, the
+    /// file also has the old one, whose expiry does no harm.
+    validity: Option<CertificateValidity>,
+}
+
+impl Authorities {
+    /// Fails unless the file has certificates, and all of them are valid.
+    fn parse(file: &Path, contents: Option<&Vec<u8>>) -> Result<Self, CredentialsError> {
+        let certificates: Vec<CertificateDer> = parse_pem(file, contents, "certificate")?;
+        let authorities = Self::valid_in(file, contents);
+        if authorities.roots.len() < certificates.len() {
+            return Err(invalid_certificate(file));
+        }
+        Ok(authorities)
+    }
+
+    /// Takes the valid certificates of a file, which may be none.
+    fn valid_in(file: &Path, contents: Option<&Vec<u8>>) -> Self {
+        let sections = contents
+            .into_iter()
+            .flat_map(|pem| CertificateDer::pem_slice_iter(pem));
+        let certificates: Vec<_> = sections.flatten().collect();
+        let validity = certificates
+            .iter()
+            .filter_map(|certificate| validity(file, certificate))
+            .max_by_key(|validity| validity.until);
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates);
+        Self { roots, validity }
+    }
+}
+
+/// The certificate of a process, with its key.
+#[derive(Clone, Debug)]
+struct Identity {
+    key: Arc<SingleCertAndKey>,
+    /// A name in the certificate.
+    name: Option<ServerName<'static>>,
+    /// The validity of the certificate in the chain that expires first.
+    validity: Option<CertificateValidity>,
+}
+
+impl Identity {
+    /// `contents` has the bytes of the files in this order: the trusted authorities, then the
+    /// certificate and its key. Returns `None` if the process has no certificate.
+    fn parse(files: &TlsFiles, contents: &[Vec<u8>]) -> Result<Option<Self>, CredentialsError> {
         let Some((cert_file, key_file)) = &files.identity else {
-            return Ok(Self {
-                client: Arc::new(client.with_no_client_auth()),
-                server: None,
-                own_name: None,
-                validities,
-                client_verifier: WebPkiClientVerifier::no_client_auth(),
-                verdicts: Mutex::default(),
-            });
+            return Ok(None);
         };
         let chain: Vec<CertificateDer> = parse_pem(cert_file, contents.get(1), "certificate")?;
-        validities.extend(
-            chain
-                .iter()
-                .filter_map(|certificate| validity(cert_file, certificate))
-                .min_by_key(|validity| validity.until),
-        );
         ParsedCertificate::try_from(&chain[0]).map_err(|_| invalid_certificate(cert_file))?;
         let key: &PrivateKeyDer =
             &parse_pem(key_file, contents.get(2), "unencrypted private key")?[0];
-        let key_error = |error| match error {
+        let name = server_name(&chain[0]);
+        let validity = chain
+            .iter()
+            .filter_map(|certificate| validity(cert_file, certificate))
+            .min_by_key(|validity| validity.until);
+        let key = CertifiedKey::from_der(chain, key.clone_key(), &provider());
+        let key = key.map_err(|error| match error {
             Error::InconsistentKeys(_) => CredentialsError::new(
                 key_file,
                 format!("it is not the key of {}", cert_file.display()),
             ),
             error => CredentialsError::new(key_file, error),
-        };
-        let verifier = if client_cert_auth {
-            WebPkiClientVerifier::builder_with_provider(roots, provider()).build()
-        } else {
-            Ok(WebPkiClientVerifier::no_client_auth())
-        };
-        let verifier = verifier.map_err(|error| CredentialsError::new(ca_file, error))?;
-        let server = with_versions(ServerConfig::builder_with_provider(provider()));
-        let server = server.with_client_cert_verifier(Arc::clone(&verifier));
-        let server = server.with_single_cert(chain.clone(), key.clone_key());
-        let own_name = server_name(&chain[0]);
-        let client = client.with_client_auth_cert(chain, key.clone_key());
-        Ok(Self {
-            client: Arc::new(client.map_err(key_error)?),
-            server: Some(Arc::new(server.map_err(key_error)?)),
-            own_name,
-            validities,
-            client_verifier: verifier,
-            verdicts: Mutex::default(),
-        })
+        })?;
+        Ok(Some(Self {
+            key: Arc::new(key.into()),
+            name,
+            validity,
+        }))
     }
 }
 

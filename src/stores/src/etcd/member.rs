@@ -31,6 +31,8 @@ pub(crate) struct Member {
     /// Host and port.
     pub name: String,
     options: EtcdOptions,
+    /// False if a TLS file is a pipe, which can be read only once.
+    has_regular_files: bool,
     login: Arc<Login>,
     counter: Arc<ConnectionCounter>,
     connection: Mutex<Connection>,
@@ -63,6 +65,10 @@ impl Member {
         Ok(Self {
             name: name.to_owned(),
             options: options.clone(),
+            has_regular_files: paths(options)
+                .into_iter()
+                .flatten()
+                .all(|path| path.is_file()),
             login: Arc::clone(login),
             counter: Arc::clone(counter),
             connection: Mutex::new(connection.map_err(StoreError::Unavailable)?),
@@ -120,17 +126,27 @@ impl Member {
         result
     }
 
-    /// Uses the TLS files for further requests if they have changed and are valid.
+    /// Uses the present TLS files for further requests. An authority is trusted only while it is in
+    /// its file, but the previous certificate stays in use while the new one is not valid.
     fn reload_files(&self) {
-        // Only regular files are read again, because a pipe can be read only once.
-        if paths(&self.options)
+        if !self.has_regular_files {
+            return;
+        }
+        let read = |path: &PathBuf| read_small_file(path).unwrap_or_default().into_bytes();
+        let [authorities, cert, key] = paths(&self.options).map(|path| path.map(read));
+        let no_authorities = authorities.as_ref().map(|_| Vec::new());
+        let current = self.lock().files.clone();
+        let [_, previous_cert, previous_key] = current.clone();
+        let choices = [
+            [authorities.clone(), cert, key],
+            [authorities, previous_cert.clone(), previous_key.clone()],
+            [no_authorities, previous_cert, previous_key],
+        ];
+        let connection = choices
             .into_iter()
-            .flatten()
-            .all(|path| path.is_file())
-            && let Ok(files) = read_files(&self.options)
-            && files != self.lock().files
-            && let Ok(connection) = Connection::new(&self.name, &self.options, files)
-        {
+            .take_while(|files| *files != current)
+            .find_map(|files| Connection::new(&self.name, &self.options, files).ok());
+        if let Some(connection) = connection {
             *self.lock() = connection;
         }
     }
