@@ -329,11 +329,13 @@ fn interrupted_restore_leaves_no_data() {
     assert!(!path.join("asked").exists());
 
     let (mut restore, _input) = start_restore("killed");
+    let text = outputs_of(path, 1, &["restore", "file", "--data", "killed"]);
+    assert!(text.contains("of another restore"), "{text}");
     restore.kill();
     let text = outputs_of(path, 1, &["leases", "--data", "killed"]);
     assert!(text.contains("an unfinished restore"), "{text}");
-    let text = outputs_of(path, 1, &["restore", "file", "--data", "killed"]);
-    assert!(text.contains("of another restore"), "{text}");
+    stdout_of(path, 0, "restore file --data killed");
+    assert_eq!(fs::read_dir(path.join("killed")).unwrap().count(), 1);
 }
 
 #[test]

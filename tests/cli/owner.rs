@@ -154,3 +154,35 @@ fn another_user_gets_only_the_probes_and_the_metrics() {
         assert_eq!(output.stdout, expected.as_bytes(), "{method} {url}{route}");
     }
 }
+
+/// In its namespace, the driver has the id that Linux also reports for all users outside of it.
+#[test]
+#[ignore = "needs root, unshare and curl"]
+fn driver_with_the_overflow_id_takes_no_other_user_for_its_own() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut driver = Command::new("unshare");
+    driver
+        .args([
+            "--map-user=65534",
+            "--map-group=65534",
+            env!("CARGO_BIN_EXE_leasehold"),
+        ])
+        .args("driver --store memory --tables 1 --listen 127.0.0.1:0".split(' '))
+        .env("TMPDIR", folder.path())
+        .env("XDG_STATE_HOME", folder.path())
+        .env_remove("RUST_LOG");
+    let driver = BackgroundProcess::start(&mut driver);
+    let url = driver.wait_for_log("listening on ");
+    let mut curl = Command::new("curl");
+    curl.args([
+        "-qs",
+        "--noproxy",
+        "*",
+        "-m",
+        "30",
+        &format!("{url}/v1/status"),
+    ]);
+    let answer = run_command(curl.uid(4_102).gid(4_102).current_dir("/")).stdout;
+    let answer = String::from_utf8(answer).unwrap();
+    assert!(answer.contains("can't tell which user"), "{answer}");
+}

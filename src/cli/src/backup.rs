@@ -24,10 +24,10 @@ use leasehold_metadata::start::{Confirmation, RestorePlan, with_history_compacti
 use leasehold_stores::atomic_file::{AtomicFile, Readers};
 use leasehold_stores::backup::{BackupReadError, BackupReader, WriteError, export};
 use leasehold_stores::files::{
-    NewDirectories, create_private_directory, create_temporary_directory, give_to_owner_of_parent,
-    is_part_of_empty_volume, sync_directory,
+    NewDirectories, give_to_owner_of_parent, is_part_of_empty_volume, sync_directory,
 };
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
+use leasehold_stores::temporary::{TemporaryDirectory, remove_abandoned};
 use serde_json::json;
 
 use crate::abort::Temporaries;
@@ -380,15 +380,15 @@ impl Restore {
         }
         let temporary = if etcd.is_some() {
             let mut temporaries = Temporaries::lock();
-            let temporary = create_temporary_directory("leasehold-restore-").context(&name)?;
+            let temporary = TemporaryDirectory::create("leasehold-restore-").context(&name)?;
             temporaries.add(temporary.path(), None);
             Some(temporary)
         } else {
             None
         };
-        let directory = NewDataDirectory::prepare(match &temporary {
-            Some(temporary) => temporary.path(),
-            None => &self.data,
+        let directory = NewDataDirectory::prepare(&match &temporary {
+            Some(temporary) => temporary.path().join("data"),
+            None => self.data.clone(),
         })?;
         let (store, contents) = restore_backup(backup, directory.create_store()?, &name)?;
         if let Err(why) = contents.check_is_usable() {
@@ -511,7 +511,7 @@ fn restore_backup(
 /// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.
 pub(crate) struct NewDataDirectory {
     data: PathBuf,
-    temp_directory: tempfile::TempDir,
+    temp_directory: TemporaryDirectory,
     /// Removes the directories that were created for `data` if they are empty when it is dropped.
     /// It must be the last field, so that `temp_directory` is removed first.
     _created: NewDirectories,
@@ -523,6 +523,7 @@ impl NewDataDirectory {
         output_file::check_outside_store(data)?;
         let mut temporaries = Temporaries::lock();
         let created = NewDirectories::create(data).context(name)?;
+        remove_abandoned(data);
         for entry in fs::read_dir(data).context(name)? {
             let entry = entry.context(name)?.file_name();
             let entry = entry.to_string_lossy();
@@ -537,7 +538,7 @@ impl NewDataDirectory {
             let why = format!("the directory contains `{entry}`{hint}");
             return Err(CommandError::with_context(name, why));
         }
-        let temporary = create_private_directory(data, TEMP_PREFIX).context(name)?;
+        let temporary = TemporaryDirectory::create_in(data, TEMP_PREFIX).context(name)?;
         let is_new = !created.existed_before();
         temporaries.add(temporary.path(), is_new.then_some(data));
         Ok(Self {

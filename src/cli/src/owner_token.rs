@@ -18,9 +18,10 @@ use leasehold_daemon::server::auth::OwnerToken;
 use leasehold_embed::bearer::{BearerTokens, random_token};
 use leasehold_embed::http_client::ServerUrl;
 use leasehold_embed::sockets::host_name;
-use leasehold_stores::files::{create_temporary_directory, file_id};
+use leasehold_stores::files::file_id;
+use leasehold_stores::temporary::TemporaryDirectory;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::NamedTempFile;
 
 /// The token file and the page of a running driver. They are removed on drop.
 pub(crate) struct OwnerFiles {
@@ -30,7 +31,7 @@ pub(crate) struct OwnerFiles {
     page_id: String,
     _locked_page: File,
     /// The directory of the files, if it was created only for them.
-    temporary: Option<TempDir>,
+    temporary: Option<TemporaryDirectory>,
 }
 
 impl OwnerFiles {
@@ -61,7 +62,7 @@ impl OwnerFiles {
     }
 
     fn create_in_temporary_directory(url: &str) -> io::Result<Self> {
-        let directory = create_temporary_directory("leasehold-")?;
+        let directory = TemporaryDirectory::create("leasehold-")?;
         let mut files = Self::create_in(directory.path(), "admin", url)?;
         files.temporary = Some(directory);
         Ok(files)
@@ -169,14 +170,15 @@ fn state_directory() -> io::Result<PathBuf> {
 fn is_writable_by_others(directory: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
 
+    use leasehold_stores::users::is_own_user;
+
     const WRITE_FOR_ALL: u32 = 0o002;
     /// In a directory with this bit, such as `/tmp`, only the owner of an entry can replace it.
     const STICKY: u32 = 0o1000;
 
-    let user = rustix::process::geteuid().as_raw();
     let mut existing = directory.ancestors().flat_map(fs::metadata);
     existing.any(|parent| {
-        ![0, user].contains(&parent.uid())
+        (parent.uid() != 0 && !is_own_user(parent.uid()))
             || parent.mode() & (WRITE_FOR_ALL | STICKY) == WRITE_FOR_ALL
     })
 }

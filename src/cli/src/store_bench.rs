@@ -18,7 +18,7 @@ use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use leasehold_stores::etcd_options::EtcdOptions;
-use leasehold_stores::files::create_private_directory;
+use leasehold_stores::temporary::TemporaryDirectory;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ impl StoreBench {
     ) -> Result<Result<Cost, RenewalError>, CommandError> {
         let parent = self.dir.as_deref().unwrap_or(Path::new("."));
         output_file::check_outside_store(parent)?;
-        let directory = create_private_directory(parent, "leasehold-bench-");
+        let directory = TemporaryDirectory::create_in(parent, "leasehold-bench-");
         let directory = directory.map_err(|error| {
             let parent = parent.display();
             let why = error.kind();
@@ -160,7 +160,7 @@ impl StoreBench {
                 "can't create a directory in {parent} ({why}): choose another one with --dir"
             ))
         })?;
-        let store = open(&StoreKind::Sled(directory.path().to_owned()))?;
+        let store = open(&StoreKind::Sled(directory.path().join("store")))?;
         Ok(self.measure(&*store, renewals, Duration::from_millis(250), stop))
     }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 use crate::files::{copy_access, directory_of, follow_links, sync_directory};
+use crate::temporary::create_file;
 
 /// Who may read a newly created file. A file that replaces another one keeps the permissions of the
 /// old file instead. This has no effect on Windows.
@@ -99,12 +100,11 @@ impl Write for AtomicFile {
 fn create_temporary(target: &Path, readers: Readers) -> io::Result<NamedTempFile> {
     let is_replacement = target.exists();
     let mut builder = tempfile::Builder::new();
-    builder.prefix(".leasehold-").suffix(".part");
     if readers == Readers::All && !is_replacement {
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
     }
-    let temporary = builder.tempfile_in(directory_of(target))?;
+    let temporary = create_file(&mut builder, directory_of(target))?;
     if is_replacement {
         copy_access(target, temporary.path())?;
     }
@@ -116,12 +116,13 @@ fn rename(temporary: NamedTempFile, target: &Path, may_replace: bool) -> io::Res
     let file = temporary.as_file();
     file.sync_all()?;
     let size = file.metadata()?.len();
-    // Not every file system of Windows can rename an open file.
-    let closed = temporary.into_temp_path();
+    // The open file holds the lock, but not every file system of Windows can rename an open file.
+    let (file, path) = temporary.into_parts();
+    let _lock = cfg!(unix).then_some(file);
     if may_replace {
-        closed.persist(target)?;
+        path.persist(target)?;
     } else {
-        closed.persist_noclobber(target)?;
+        path.persist_noclobber(target)?;
     }
     sync_directory(directory_of(target)).map_err(|error| {
         io::Error::other(format!("the file is written, but a power failure may undo that, because its directory can't be synced: {error}"))

@@ -1,12 +1,11 @@
 //! Operations on files and directories that the sled store and the commands share: durable
-//! creation, temporary directories, owners and permissions, and symbolic links.
+//! creation, owners and permissions, and symbolic links.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use leasehold_format::encoding::read_text;
-use tempfile::TempDir;
 
 /// Maximum number of symbolic links that are followed from one path.
 const MAX_LINKS: usize = 40;
@@ -37,39 +36,6 @@ pub fn file_id(path: &Path) -> io::Result<String> {
     {
         fs::canonicalize(path).map(|path| path.display().to_string())
     }
-}
-
-/// Creates a temporary directory in `parent`. On Unix, only its owner can enter it.
-///
-/// # Errors
-/// If it can't be created.
-pub fn create_private_directory(parent: &Path, prefix: &str) -> io::Result<TempDir> {
-    let mut builder = tempfile::Builder::new();
-    #[cfg(unix)]
-    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    builder.prefix(prefix).tempdir_in(parent)
-}
-
-/// The places for temporary files, the best one first. In a container with a read-only root,
-/// `/dev/shm` is usually still writable.
-pub(crate) fn temporary_places() -> impl Iterator<Item = PathBuf> {
-    let places = [std::env::temp_dir(), PathBuf::from("/dev/shm")];
-    places.into_iter().filter(|place| place.is_dir())
-}
-
-/// Creates a [private directory](create_private_directory) in `TMPDIR`, or else in `/dev/shm`.
-///
-/// # Errors
-/// If neither is writable.
-pub fn create_temporary_directory(prefix: &str) -> io::Result<TempDir> {
-    temporary_places()
-        .find_map(|place| create_private_directory(&place, prefix).ok())
-        .ok_or_else(|| {
-            io::Error::other(format!(
-                "can't create a temporary directory in {}: set TMPDIR to a writable directory",
-                std::env::temp_dir().display()
-            ))
-        })
 }
 
 /// Whether a file system has an entry with this name in the root of a new volume. A directory with

@@ -2,14 +2,15 @@
 //! instead.
 //!
 //! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with
-//! the feature of that name. [`backup`] copies any store to a file and back, and [`atomic_file`]
-//! replaces files safely.
+//! the feature of that name. [`backup`] copies any store to a file and back, [`atomic_file`]
+//! replaces files safely, and [`temporary`] has directories that don't outlast a killed process.
 //!
 //! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction.
 //! `tests/store/contract.rs` runs the same tests on each implementation, also on the one in memory.
 //! docs/STORE.md describes the guarantees and the keys.
 
-#![forbid(unsafe_code)]
+// `sled/write_sync.rs` has the only exception.
+#![deny(unsafe_code)]
 #![warn(unreachable_pub)]
 
 pub mod atomic_file;
@@ -21,3 +22,6 @@ pub mod files;
 pub mod links;
 pub mod retry;
 pub mod sled;
+pub mod temporary;
+#[cfg(unix)]
+pub mod users;

@@ -11,6 +11,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::files::directory_of;
+#[cfg(unix)]
+use crate::users::{is_own_user, is_same_user};
 
 /// Checks that a path is no symbolic link, or one that may be followed. A link of this user or of
 /// root may lead anywhere. A link of another user must lead to something that this other user owns.
@@ -118,13 +120,13 @@ pub fn may_read_for(_source: &Metadata, _path: &Path) -> bool {
 
 #[cfg(unix)]
 fn has_same_owner(first: &Metadata, second: &Metadata) -> bool {
-    first.uid() == second.uid()
+    is_same_user(first.uid(), second.uid())
 }
 
 /// Whether a file belongs to root or to the user of this process.
 #[cfg(unix)]
 fn has_trusted_owner(file: &Metadata) -> bool {
-    file.uid() == 0 || file.uid() == rustix::process::geteuid().as_raw()
+    file.uid() == 0 || is_own_user(file.uid())
 }
 
 #[cfg(unix)]

@@ -406,8 +406,8 @@ pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
     if store_path(data).exists() || !entries.any(is_temporary) {
         return Ok(());
     }
-    let why = "the directory contains an unfinished restore or import: delete it and start again, \
-               or choose another directory with --data";
+    let why = "the directory contains an unfinished restore or import: if that has ended, repeat \
+               it, or choose another directory with --data";
     Err(CommandError::with_context(data.display(), why))
 }
 

@@ -48,6 +48,7 @@ impl PeerUser {
 fn is_own_socket(client: SocketAddr, server: SocketAddr) -> io::Result<bool> {
     use std::io::Read;
 
+    use leasehold_stores::users::is_own_user;
     use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
     use netlink_packet_sock_diag::SockDiagMessage;
     use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, AF_NETLINK, IPPROTO_TCP};
@@ -98,7 +99,11 @@ fn is_own_socket(client: SocketAddr, server: SocketAddr) -> io::Result<bool> {
     if socket.inode == 0 || socket.socket_id.destination_port != server.port() {
         return Err(io::ErrorKind::NotConnected.into());
     }
-    Ok(socket.uid == rustix::process::geteuid().as_raw())
+    // In a user namespace, even our own id can stand for other users too.
+    if socket.uid == rustix::process::geteuid().as_raw() && !is_own_user(socket.uid) {
+        return Err(io::Error::other("the user namespace hides the user"));
+    }
+    Ok(is_own_user(socket.uid))
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -43,8 +43,7 @@
 //! # How the store is opened
 //!
 //! First, sled opens its file and overwrites all free segments. On Linux, the store syncs `db`
-//! before and after this. It removes the attribute `S` meanwhile, because each free segment would
-//! otherwise take a sync.
+//! before and after this.
 //!
 //! The store then takes the following steps, most of them in [`Database::recover`]. The tests in
 //! `tests/store/sled/crash_points.rs` list the crash that each step repairs.
@@ -83,7 +82,6 @@ use leasehold_metastorage::store::{
     WatchEvent,
 };
 use parking_lot::{FairMutex, FairMutexGuard, Mutex};
-use tempfile::TempDir;
 
 use crate::sled::chunks;
 use crate::sled::commit::Commit;
@@ -97,6 +95,7 @@ use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
 use crate::sled::space::SpaceChecker;
+use crate::temporary::TemporaryDirectory;
 
 /// Number of rows after which a deletion or the read of a range lets waiting commits run.
 const ROWS_PER_SLICE: usize = 2_048;
@@ -146,7 +145,7 @@ pub(crate) struct Database {
     overlay: RwLock<Overlay>,
     /// The store's directory, if it is a temporary one. It is deleted when this field is dropped.
     /// sled must be closed before that, so this must stay the last field.
-    pub temporary_directory: Option<TempDir>,
+    pub temporary_directory: Option<TemporaryDirectory>,
 }
 
 /// The state that only the holder of the database's write lock may use.
@@ -725,8 +724,8 @@ impl Database {
         applied.map_err(|error| self.record_write_error(error))
     }
 
-    /// Makes all applied batches durable. `flush` alone is enough only if each write to the file is
-    /// synced, which `sync_attribute.rs` can't ensure everywhere.
+    /// Makes all applied batches durable. sled syncs its own writes (see `write_sync.rs`), but an
+    /// acknowledgement must not depend on how the program was linked.
     fn sync(&self) -> Result<(), StoreError> {
         if self.options.skip_sync {
             return Ok(());

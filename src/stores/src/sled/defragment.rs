@@ -98,8 +98,6 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
     let _ = copy_access(&database.path, directory);
     // Create the file before sled does, because sled would make it readable for all users.
     create_with_mode_of(&database.path.join("db"), &directory.join("db"))?;
-    // A loss of power discards an unfinished copy, so one sync at its end is enough. The file gets
-    // the attribute that syncs each write when the store opens it.
     let copy = GuardedDb::open(directory)?;
     copy_access(&database.path.join("db"), &directory.join("db"))?;
     // Each chunk is held back until the empty rows that follow it are inserted, as in

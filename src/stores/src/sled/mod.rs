@@ -35,9 +35,7 @@ mod restore;
 mod rows;
 mod space;
 #[cfg(target_os = "linux")]
-mod sync_attribute;
-#[cfg(target_os = "linux")]
-mod sync_filter;
+mod write_sync;
 
 use std::fmt;
 use std::path::Path;
@@ -93,11 +91,8 @@ impl SledStore {
     /// is set. With `options.defragment`, a file that is mostly free is first replaced with a
     /// smaller one.
     ///
-    /// On Linux, the store's file gets the attribute `S`, so that it survives a loss of power. If
-    /// that is not possible, as on NFS, this installs a seccomp filter that makes sled call
-    /// `fsync`. The process and its children can then no longer gain rights through setuid
-    /// programs, or run 32-bit programs. Mount the file system with the option `sync` to avoid
-    /// the filter.
+    /// On Linux, this crate replaces the C function `sync_file_range` with `fdatasync` in the
+    /// program that links it, so that the store survives a loss of power.
     ///
     /// # Errors
     /// * [`StoreError::Locked`] if another process uses the directory

@@ -11,13 +11,9 @@ use std::time::Duration;
 
 use fs2::FileExt;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
-use tempfile::TempDir;
 
 use crate::backup::with_restore_advice;
-use crate::files::{
-    NewDirectories, create_private_directory, create_temporary_directory, directory_of,
-    is_part_of_empty_volume, temporary_places,
-};
+use crate::files::{NewDirectories, directory_of, is_part_of_empty_volume};
 use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
@@ -32,7 +28,8 @@ use crate::sled::space::{
     MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_reason, disk_size, free_space,
 };
 #[cfg(target_os = "linux")]
-use crate::sled::sync_attribute;
+use crate::sled::write_sync;
+use crate::temporary::{self, TemporaryDirectory, remove_abandoned};
 
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -92,7 +89,7 @@ fn open_files(
     let db = open_sled(path, exists, &options, lifetime)?;
     if lifetime == Lifetime::Permanent {
         #[cfg(target_os = "linux")]
-        sync_attribute::after_open(path).map_err(|error| file_error("sync", path, error))?;
+        write_sync::after_open(path).map_err(|error| file_error("sync", path, error))?;
     }
     if exists {
         check_format(path, &db)?;
@@ -104,11 +101,12 @@ fn open_files(
 
 /// Creates a database in a temporary directory.
 pub(crate) fn create_temporary() -> Result<Database, StoreError> {
-    let directory = create_temporary_directory("leasehold-").map_err(|error| {
+    let directory = TemporaryDirectory::create("leasehold-").map_err(|error| {
         StoreError::Unavailable(Reason::new(ReasonKind::Io, error.to_string()).with_source(error))
     })?;
     let options = SledOptions::create_if_missing();
-    let mut database = open_as_it_is(directory.path(), options, Lifetime::Temporary)?;
+    let path = directory.path().join("store");
+    let mut database = open_as_it_is(&path, options, Lifetime::Temporary)?;
     database.temporary_directory = Some(directory);
     Ok(database)
 }
@@ -207,7 +205,7 @@ fn open_sled(
         }
         if lifetime == Lifetime::Permanent {
             #[cfg(target_os = "linux")]
-            sync_attribute::before_open(path).map_err(|error| file_error("open", path, error))?;
+            write_sync::before_open(path).map_err(|error| file_error("open", path, error))?;
         }
         let error = match GuardedDb::open(path) {
             Ok(db) => return Ok(db),
@@ -367,7 +365,7 @@ fn create_temporary_copy<G>(
     lock_timeout: Duration,
     lock: impl Fn() -> G,
     on_create: impl FnOnce(G, &Path),
-) -> Result<TempDir, StoreError> {
+) -> Result<TemporaryDirectory, StoreError> {
     let database = path.join("db");
     let mut waited = Duration::ZERO;
     // The file is opened for each attempt, because a defragmentation replaces it.
@@ -380,12 +378,14 @@ fn create_temporary_copy<G>(
         wait_for_lock(path, &mut waited, lock_timeout)?;
     };
     let needed = disk_size(path)? + MIN_FREE_BYTES_TO_OPEN;
-    let parent = path.parent().unwrap_or(path).to_owned();
+    let parent = directory_of(path).to_owned();
     let guard = lock();
-    let copy = temporary_places()
+    let copy = temporary::places()
         .chain([parent])
+        // That may free the space which the copy needs.
+        .inspect(|place| remove_abandoned(place))
         .filter(|place| free_space(place).is_ok_and(|free| free >= needed))
-        .find_map(|place| create_private_directory(&place, "leasehold-copy-").ok());
+        .find_map(|place| TemporaryDirectory::create_in(&place, "leasehold-copy-").ok());
     let Some(copy) = copy else {
         return Err(StoreError::Full(Reason::new(
             ReasonKind::Space,

@@ -46,21 +46,14 @@ fn power_loss_keeps_deferred_commits_that_were_synced() {
 /// strace lets each `ioctl` fail, as a file system without attributes does.
 #[test]
 #[ignore = "needs strace"]
-#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
-fn power_loss_keeps_commits_without_the_attribute() {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    if !status.contains("Seccomp:\t0") {
-        println!("Skipped, because the store installs no seccomp filter in a sandbox.");
-        return;
-    }
+fn power_loss_keeps_commits_without_file_attributes() {
     check_losses(Commits::Deferred, &["-e", "inject=ioctl:error=ENOTTY"]);
 }
 
 fn check_losses(commits: Commits, strace_options: &[&str]) {
     let seed = std::env::var(SEED_VARIABLE).map_or(1, |seed| seed.parse().unwrap());
     let workload = Workload { commits, seed };
-    // The usual temporary directory may be in memory, where the store does not prepare for a loss
-    // of power.
+    // The usual temporary directory may be in memory, where files have no attributes.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let directory = directory.keep();
     println!("If the test fails, its files stay in {directory:?}.");

@@ -10,7 +10,7 @@ mod links;
 mod restore;
 mod rows;
 #[cfg(target_os = "linux")]
-mod sync_attribute;
+mod write_sync;
 
 use std::path::Path;
 use std::time::Duration;

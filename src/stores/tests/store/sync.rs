@@ -3,7 +3,8 @@
 //!
 //! Each value of the child contains its revision. The order in the trace must be: the write of the
 //! value ends, an `fdatasync` or `fsync` of the same file begins and ends, the acknowledgement is
-//! written. `sync_file_range`, which sled calls itself, is not sufficient.
+//! written. `sync_file_range`, which sled calls itself, is not sufficient, and must never reach the
+//! kernel.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -61,6 +62,15 @@ fn sync_precedes_each_acknowledgement() {
     let unsynced = acknowledgements(&trace(true));
     assert_eq!(unsynced.len() as u64, TRANSACTIONS);
     assert!(unsynced.values().any(|synced| !*synced), "{unsynced:?}");
+}
+
+/// The child is a program that only uses the library.
+#[test]
+#[ignore = "needs strace"]
+fn sled_never_makes_the_system_call_that_does_not_sync() {
+    let trace = trace(false);
+    assert!(trace.contains("pwrite64("));
+    assert!(!trace.contains("sync_file_range("));
 }
 
 fn trace(skip_sync: bool) -> String {

@@ -137,5 +137,6 @@ fn temporary_copy_is_private_and_has_only_the_files_of_the_store() {
     let assert_private = |path: &Path| assert_eq!(path.metadata().unwrap().mode() & 0o077, 0);
     let copy = SledStore::open_to_read(&fixture.store, options(), assert_private).unwrap();
     assert!(!copy.path().join("note").exists());
-    assert_private(SledStore::create_temporary().unwrap().path());
+    let temporary = SledStore::create_temporary().unwrap();
+    assert_private(temporary.path().parent().unwrap());
 }
