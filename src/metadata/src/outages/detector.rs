@@ -290,6 +290,11 @@ impl OutageDetector {
             latest_start = from;
         }
         node.paused_until = to;
+        // The nodes have newer leases than the store, so the stored holder of a group may not be
+        // the one that serves it. See the scenario `pause-after-lost-deltas`.
+        if self.lost_until.is_some() {
+            return;
+        }
         // Leases that the node has got only after the pause were not affected by it.
         let was_held = |row: &Row| {
             row.start().time() < to && self.gaps.served_since(row.group()) <= Some(latest_start)

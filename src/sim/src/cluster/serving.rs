@@ -307,16 +307,22 @@ impl KnownLeases {
             let time = node.map_or(self.clock + (now - self.at) + max_skew, |node| node.clock);
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
-            expiries += u64::from(continued.is_some() && !is_planned);
-            let at = match node {
-                // The node has just gone down or been paused. It has served the partition until
-                // now, or until the lease expired if that was earlier.
-                None => now.min(self.at + (expiration - self.clock)),
-                // If the node's clock is 10 ms past the expiration, the node stopped serving 10 ms
-                // ago. If the clock has just jumped forward, this gives too early a time, so `at`
-                // is raised below to at least the time of the previous update.
-                Some(_) => now - (time - expiration),
-            };
+            // A node that has just gone down or been paused has served the partition until now, or
+            // until the lease expired if that was earlier.
+            let mut at = now.min(self.at + (expiration - self.clock));
+            // If a running node's clock is 10 ms past the expiration, the node stopped serving
+            // 10 ms ago, unless that clock has only just jumped forward. That happens when the node
+            // gets its first batch from another driver. See the scenario
+            // `renewal-arrives-with-a-faster-clock`.
+            if node.is_some() {
+                at = at.max(now - (time - expiration));
+            }
+            if let Some(NodeLeases { batch, .. }) = continued {
+                let is_valid =
+                    |row: &Row| row.expiration(batch.common_expiration()).time() > physical;
+                let is_renewed_in_time = at == now && batch.get(row.group()).is_some_and(is_valid);
+                expiries += u64::from(!is_planned && !is_renewed_in_time);
+            }
             stopped.push((row.group(), at.max(last_update), server(is_planned)));
         }
         let Some(node) = continued else {
