@@ -14,6 +14,7 @@ pub fn peers(now: ClusterTime) -> Vec<Peer> {
     let connected = Peer {
         service_address: None,
         availability_zone: None,
+        highest_table: None,
         name: "node7".into(),
         id: NodeId::from_halves(7, 1),
         host: "rack4.example".to_owned(),
@@ -29,6 +30,7 @@ pub fn peers(now: ClusterTime) -> Vec<Peer> {
     let disconnected = Peer {
         service_address: None,
         availability_zone: None,
+        highest_table: None,
         name: "node8".into(),
         id: NodeId::from_halves(8, 1),
         host: "localhost".to_owned(),

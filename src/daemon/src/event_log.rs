@@ -99,6 +99,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             driver,
             "commands are lost: the store has lost them and has accepted others since. Check tables, nodes and settings"
         ),
+        DriverEvent::UnknownVersionReplaced(_) => warn!(
+            driver,
+            "commands are lost if another driver has accepted any since the store was restored: this driver stores its own cluster record again. Check tables, nodes and settings"
+        ),
         DriverEvent::RecordRestored => warn!(
             driver,
             "the stored cluster record was incomplete or damaged: it is stored again"

@@ -57,6 +57,10 @@ const SHARED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// can change the record then, so the read only has to notice if the store has lost it.
 const SINGLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
+/// After its start, a driver creates no table until all nodes have connected, but waits at most
+/// this long for them. They may know table ids that the store has lost.
+const MAX_WAIT_FOR_TABLE_IDS: Duration = Duration::from_secs(2);
+
 /// The options of one driver process. All other settings are in the cluster record.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
@@ -417,6 +421,7 @@ impl Driver {
         let now = clocks.monotonic;
         match input {
             DriverInput::Placement(Input::Start) => {
+                self.record.creates_tables_from = clocks.coarse_now() + MAX_WAIT_FOR_TABLE_IDS;
                 self.review_members(clocks);
                 self.step_placement(
                     clocks,
@@ -513,6 +518,7 @@ impl Driver {
                 self.step_placement(clocks, input, out);
             }
             DriverInput::Command(id, AdminCommand::Change(change)) => {
+                self.end_wait_for_table_ids();
                 self.record.submit(clocks.coarse_now(), id, change);
             }
             DriverInput::Command(id, AdminCommand::ReleaseLease(group, candidate)) => {
@@ -564,9 +570,20 @@ impl Driver {
         );
     }
 
+    /// Lets the driver create tables if all nodes have told it which table ids they know.
+    fn end_wait_for_table_ids(&mut self) {
+        let mut nodes = self.catalog.nodes().iter();
+        if nodes.all(|name| self.topology.id_of(name).is_some()) {
+            self.record.creates_tables_from = LocalTime::ZERO;
+        }
+    }
+
     /// Reads the cluster record if that is due: at once if the driver has a change of the members
     /// to store, and otherwise at a regular interval.
     fn poll_record(&mut self, now: LocalTime) {
+        if now < self.record.creates_tables_from {
+            self.end_wait_for_table_ids();
+        }
         let interval = match self.member_changes.apply_due(
             now,
             &self.catalog,

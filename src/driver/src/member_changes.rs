@@ -13,6 +13,7 @@
 //! | stops or its service is down, and no other replica of some group can serve | it is replaced at once |
 //! | is replaced, is down for `replace-after`, and no lease names it | it is *forgotten*, and joins again if it returns |
 //! | is being removed, and no lease names it | it is removed |
+//! | has had a lease of a table that the store has lost | new tables skip that id |
 //!
 //! Two drivers may reach different nodes. So a standby only adds new nodes, and only the active
 //! driver counts for how long a node is down. It stores that *downtime* now and then, and the next
@@ -367,17 +368,29 @@ impl MemberChanges {
         // old values until all leases that used them have expired.
         let recorded = catalog.record().replaced_timings;
         let replaced_timings = recorded.filter(|timings| !placement.has_outlasted(*timings));
+        // The record may only be outdated, but then the store refuses the change. See the test
+        // `id_of_a_lost_table_is_not_used_again_if_only_a_node_remembers_it`.
+        let lost_table = topology
+            .iter()
+            .filter_map(|(name, _)| endpoint.last_peer(name)?.highest_table)
+            .filter(|id| *id > catalog.tables().last_id)
+            .max();
         if matches!(members, Cow::Borrowed(_))
+            && lost_table.is_none()
             && earlier_lease == catalog.record().earlier_lease
             && replaced_timings == recorded
         {
             return None;
         }
-        Some(ClusterRecord {
+        let mut record = ClusterRecord {
             earlier_lease,
             replaced_timings,
             ..catalog.with_members(members.into_owned())
-        })
+        };
+        if let Some(id) = lost_table {
+            record.tables.skip_lost_ids(id);
+        }
+        Some(record)
     }
 
     /// The nodes that have been down for at least the setting `replace-after`.

@@ -16,6 +16,7 @@ use leasehold_format::model::lease::{
 };
 use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 use leasehold_format::model::topology::{Assignment, Topology};
+use leasehold_metadata::catalog::record::RecordVersion;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::outages::OutageRecord;
@@ -202,6 +203,10 @@ pub enum DriverEvent {
     /// other changes since. The lost changes are not restored, so an operator has to repeat those
     /// commands.
     CommandsLost,
+    /// The store has lost so many commands that this driver can't tell whether it has accepted
+    /// others since. The driver replaces this stored version with its own, which undoes any such
+    /// command.
+    UnknownVersionReplaced(RecordVersion),
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForLostLeases(LeaseWait),
     /// With true: the store has begun to answer the active driver too late to renew leases in time.

@@ -28,7 +28,7 @@ use leasehold_metadata::catalog::command::{
 };
 use leasehold_metadata::catalog::error::UnreadableRecord;
 use leasehold_metadata::catalog::members::Availability;
-use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
 use leasehold_metadata::records::request::{Epoch, RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Bytes;
 
@@ -65,6 +65,11 @@ pub(crate) struct RecordSync {
     /// Set if the store has the record of another cluster or of a newer release. The driver then
     /// halts, and gives this reason.
     pub halt_reason: Option<String>,
+    /// Until this time, a command that creates tables waits, and so do the commands after it.
+    pub creates_tables_from: LocalTime,
+    /// The versions that have led to `catalog`, as far back as this driver has seen them without a
+    /// gap, oldest first. The cluster record itself lists only the latest ones.
+    ancestry: Vec<RecordVersion>,
     commands: VecDeque<QueuedCommand>,
     pending: Option<StoreRequest>,
     /// The id of the last request. Replies with other ids are ignored.
@@ -108,6 +113,8 @@ pub(crate) enum SyncOutput {
 impl RecordSync {
     pub(crate) fn new(catalog: Arc<Catalog>) -> Self {
         Self {
+            creates_tables_from: LocalTime::ZERO,
+            ancestry: catalog.record().history.clone().into(),
             catalog,
             outputs: Vec::new(),
             read_at: LocalTime::ZERO,
@@ -165,12 +172,19 @@ impl RecordSync {
             self.answer(Err(error));
         }
         match &self.pending {
-            None if now >= self.sent_at + interval || !self.commands.is_empty() => {
+            None if now >= self.sent_at + interval || self.is_command_due(now) => {
                 self.send(now, StoreRequest::ReadRecord);
             }
             Some(_) if now >= self.resend_at => self.send_copy(now),
             _ => {}
         }
+    }
+
+    fn is_command_due(&self, now: LocalTime) -> bool {
+        self.commands.front().is_some_and(|command| {
+            now >= self.creates_tables_from
+                || !matches!(command.change, RecordChange::CreateTables { .. })
+        })
     }
 
     fn send(&mut self, now: LocalTime, request: StoreRequest) {
@@ -227,21 +241,56 @@ impl RecordSync {
             ));
             return false;
         }
-        let merged = self.catalog.record().merge(stored.record());
-        let known = self.catalog.record();
-        // The store has lost commands that this driver has seen stored, for example in a restore,
-        // and has accepted other commands since. The driver adopts the stored commands, drops the
-        // lost ones, and warns the operator. See the test
-        // `command_after_a_restore_replaces_a_lost_one_whose_ids_are_not_used_later`.
-        if merged.version() != known.version() && !merged.supersedes(known) {
+        let (known, stored) = (self.catalog.record(), stored.record());
+        let found = stored.version();
+        let is_ancestor = self.is_ancestor(found);
+        // If this driver can't tell, it keeps its own commands. They are many, and it is less
+        // likely that another driver has accepted a command so soon after a restore.
+        let is_outdated = found.number < known.version().number && is_ancestor != Some(false);
+        inject!(RecordNotRestored, let is_outdated = false);
+        let merged = known.merge(stored, is_outdated);
+        if is_outdated && is_ancestor.is_none() && known.identity == stored.identity {
+            // See the test `repair_warns_if_it_may_undo_a_command`.
+            self.outputs
+                .push(SyncOutput::Event(DriverEvent::UnknownVersionReplaced(
+                    found,
+                )));
+        } else if merged.version() != known.version() && !merged.supersedes(known) {
+            // The store has lost commands that this driver has seen stored, for example in a
+            // restore, and has accepted other commands since. The driver adopts the stored
+            // commands, drops the lost ones, and warns the operator. See the test
+            // `command_after_a_restore_replaces_a_lost_one_whose_ids_are_not_used_later`.
             self.outputs
                 .push(SyncOutput::Event(DriverEvent::CommandsLost));
         }
-        let needs_restoring = merged != *stored.record();
-        if merged != *self.catalog.record() {
-            self.catalog = Arc::new(self.catalog.with_record(merged));
+        let needs_restoring = merged != *stored;
+        if merged != *known {
+            self.adopt(merged);
         }
         needs_restoring
+    }
+
+    /// Whether `version` is the driver's own one, or has led to it. `None` if the driver has seen
+    /// no version with that number.
+    fn is_ancestor(&self, version: RecordVersion) -> Option<bool> {
+        let position = self
+            .ancestry
+            .binary_search_by_key(&version.number, |own| own.number);
+        Some(self.ancestry[position.ok()?] == version)
+    }
+
+    fn adopt(&mut self, record: ClusterRecord) {
+        // The versions before the listed ones are known only if both lists have a version in
+        // common.
+        let oldest = record.history.front();
+        let oldest = oldest.filter(|oldest| self.is_ancestor(**oldest) == Some(true));
+        let kept = oldest.map_or(0, |oldest| {
+            self.ancestry
+                .partition_point(|own| own.number < oldest.number)
+        });
+        self.ancestry.truncate(kept);
+        self.ancestry.extend(&record.history);
+        self.catalog = Arc::new(self.catalog.with_record(record));
     }
 
     /// Handles the store's reply to a read or a replacement of the cluster record, and sends the
@@ -320,7 +369,7 @@ impl RecordSync {
         self.find_outcome();
         let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
         let is_command = next.is_none();
-        match next.or_else(|| self.apply_next(availability)) {
+        match next.or_else(|| self.apply_next(now, availability)) {
             Some(next) => {
                 let swap = RecordSwap {
                     expected: stored,
@@ -330,8 +379,8 @@ impl RecordSync {
                 };
                 self.send(now, StoreRequest::SwapRecord(swap));
             }
-            None if self.commands.is_empty() => {}
-            None => self.send(now, StoreRequest::ReadRecord),
+            None if self.is_command_due(now) => self.send(now, StoreRequest::ReadRecord),
+            None => {}
         }
     }
 
@@ -387,8 +436,12 @@ impl RecordSync {
 
     /// Applies the oldest valid command to a copy of the cluster record, and returns that copy.
     /// Invalid commands before it are answered with their errors.
-    fn apply_next(&mut self, availability: &dyn Fn(&NodeName) -> Availability) -> Option<Catalog> {
-        loop {
+    fn apply_next(
+        &mut self,
+        now: LocalTime,
+        availability: &dyn Fn(&NodeName) -> Availability,
+    ) -> Option<Catalog> {
+        while self.is_command_due(now) {
             let command = self
                 .commands
                 .front_mut()
@@ -413,13 +466,12 @@ impl RecordSync {
                 Err(error) => self.answer(Err(error)),
             }
         }
+        None
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use leasehold_metadata::catalog::record::RecordVersion;
-
     use super::*;
 
     /// Returns a `RecordSync` that has sent the command to create a table to the store, and waits
@@ -513,6 +565,48 @@ mod tests {
             sync.outputs.len()
         });
         assert_eq!(repeats, [1, 1, 1, 1, 0, 0]);
+    }
+
+    /// The record after these further commands.
+    fn after(catalog: &Catalog, commands: std::ops::Range<CommandId>) -> Catalog {
+        let mut record = catalog.record().clone();
+        for command in commands {
+            record.add_version(command, &[]);
+        }
+        Catalog::new(record)
+    }
+
+    #[test]
+    fn driver_recognises_each_version_that_it_has_seen() {
+        let snapshot = with_sent_command().catalog;
+        let forked = after(&snapshot, 500..501);
+        for (stored, is_lost) in [(&*snapshot, false), (&forked, true)] {
+            let mut sync = RecordSync::new(snapshot.clone());
+            for last in [50, 100, 150] {
+                sync.observe(Some(after(&snapshot, 1..last).encoded()));
+            }
+            assert_eq!(sync.observe(Some(stored.encoded())), !is_lost);
+            match &sync.outputs[..] {
+                [SyncOutput::Event(DriverEvent::CommandsLost)] => assert!(is_lost),
+                outputs => assert!(outputs.is_empty() && !is_lost, "{outputs:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn repair_warns_if_it_may_undo_a_command() {
+        let snapshot = with_sent_command().catalog;
+        let mut sync = RecordSync::new(snapshot.clone());
+        sync.observe(Some(after(&snapshot, 1..100).encoded()));
+        assert!(sync.observe(Some(after(&snapshot, 500..501).encoded())));
+        assert!(
+            matches!(
+                sync.outputs[..],
+                [SyncOutput::Event(DriverEvent::UnknownVersionReplaced(_))]
+            ),
+            "{:?}",
+            sync.outputs
+        );
     }
 
     #[test]

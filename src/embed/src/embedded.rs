@@ -244,6 +244,7 @@ impl EmbeddedNode {
         }
         let config = NodeConfig {
             availability_zone: options.availability_zone.map(Into::into),
+            highest_table: None,
             service: ServiceConfig {
                 address: options.advertise,
                 is_checked: sidecar.has_health_checks,

@@ -180,6 +180,7 @@ pub(crate) mod tests {
     pub(crate) fn node_config(drivers: usize) -> NodeConfig {
         NodeConfig {
             availability_zone: None,
+            highest_table: None,
             cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,

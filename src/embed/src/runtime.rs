@@ -249,6 +249,7 @@ impl NodeRuntime {
             warn!("{why}: the node continues with a new id and without leases");
             (0..self.links.len()).for_each(|driver| self.close(node, driver));
             self.config.cluster = node.cluster();
+            self.config.highest_table = node.highest_table();
             let Incarnation { name, id } = node.incarnation().clone();
             *node = new_incarnation(name, id.next_in_process(random_seed()), &self.config);
         }

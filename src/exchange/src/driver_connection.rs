@@ -168,6 +168,7 @@ impl DriverConnection {
             address: hello.address.clone(),
             service_address: hello.service_address.clone(),
             availability_zone: hello.availability_zone.clone(),
+            highest_table: hello.highest_table,
             locality: self.inner.locality,
             version: self.inner.version,
             supported_versions: hello.versions,

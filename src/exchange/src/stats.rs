@@ -24,6 +24,8 @@ pub struct Peer {
     pub service_address: Option<String>,
     /// The node's availability zone, if it has one.
     pub availability_zone: Option<AvailabilityZone>,
+    /// The highest id of a table of which the node had had a lease when it connected.
+    pub highest_table: Option<i32>,
     /// Whether the node runs on the driver's machine.
     pub locality: Locality,
     /// Negotiated protocol version.

@@ -28,10 +28,11 @@ use leasehold_exchange::packet::{Version, VersionRange};
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
-use leasehold_format::model::ids::{AvailabilityZone, GroupId, Incarnation, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, GroupId, GroupKind, Incarnation, NodeName};
 use leasehold_format::model::lease::{
     Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
 };
+use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{
     ClusterTime, DurationExt, LocalTime, MICROSECOND, SHORT_LEASE, SignedDuration, WallTime, scaled,
 };
@@ -87,7 +88,7 @@ pub enum NodeEnd {
 }
 
 /// The settings of a node. If the node has to start again with a new id, it gets the same ones,
-/// except that `cluster` then names the cluster that it has joined.
+/// except that `cluster` and `highest_table` then have what it has learned.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The name of the node's machine. A driver compares it with the name of the driver's machine,
@@ -114,6 +115,8 @@ pub struct NodeConfig {
     /// The only cluster whose drivers the node accepts. With `None`, it joins the cluster of the
     /// first driver that answers.
     pub cluster: Option<ClusterIdentity>,
+    /// The highest id of a table of which the node's process has had a lease.
+    pub highest_table: Option<i32>,
 }
 
 /// An event in a node, which the program that runs it can log or check. Only
@@ -301,6 +304,12 @@ impl Node {
         self.cluster
     }
 
+    /// The highest id of a table of which the node's process has had a lease. If the node starts
+    /// again, pass this on in [`NodeConfig::highest_table`].
+    pub fn highest_table(&self) -> Option<i32> {
+        self.config.highest_table
+    }
+
     /// How long this node has been running. A driver uses it to decide which of two processes with
     /// the same name has started later.
     ///
@@ -409,6 +418,7 @@ impl Node {
             address,
             service_address: self.config.service.address.clone(),
             availability_zone: self.config.availability_zone.clone(),
+            highest_table: self.config.highest_table,
         };
         // The connection can break during the handshake without any error at the node. To notice
         // that as quickly as on an established connection, the handshake gets the same
@@ -895,6 +905,11 @@ impl Node {
         self.has_had_leases |= !update.batch.is_empty();
         if is_new_source || !changes.is_empty() {
             link.connection.request_heartbeat(now);
+            let highest = &mut self.config.highest_table;
+            let known = GroupId::first_of(GroupKind::Table, highest.unwrap_or(i32::MIN));
+            let groups = update.batch.rows().iter_from_group(known).map(Row::group);
+            let tables = groups.take_while(|group| group.kind() == GroupKind::Table);
+            *highest = tables.last().map(GroupId::object).or(*highest);
         }
         self.outputs
             .push(NodeOutput::Applied(Arc::new(update), changes));

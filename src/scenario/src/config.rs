@@ -99,6 +99,7 @@ impl Scenario {
         NodeConfig {
             host: host(index),
             availability_zone: None,
+            highest_table: None,
             versions: VersionRange {
                 max: exchange_version,
                 ..SUPPORTED_VERSIONS

@@ -671,6 +671,9 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         }
         DriverEvent::Resumed(node) => format!("{node} is no longer stalled"),
         DriverEvent::CommandsLost => "finds that other commands have replaced lost ones".to_owned(),
+        DriverEvent::UnknownVersionReplaced(_) => {
+            "warns that its repair may undo commands".to_owned()
+        }
         DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
         DriverEvent::UnstoredLeases(report) => report.clone(),

@@ -89,6 +89,25 @@ fn operation_that_never_happens_fails_the_check() {
 }
 
 #[test]
+fn drain_that_cannot_move_its_leases_fails_the_check() {
+    let drain = |node| format!("{{ at = '30s', do = 'drain-node', node = 'node{node}' }}");
+    let crash =
+        |down| format!("{{ at = '10s', do = 'restart-node', node = 'node1', down = '{down}' }}");
+    for (settings, operations, passes) in [
+        ("replicas = 3", drain(2), true),
+        ("replicas = 1", drain(2), false),
+        ("replicas = 3", [1, 2, 3].map(drain).join(","), false),
+        ("nodes = 2", [crash("1h"), drain(2)].join(","), false),
+        ("nodes = 2", [crash("40s"), drain(2)].join(","), true),
+    ] {
+        let report = check(settings, &operations, "");
+        assert_eq!(report["passed"], passes, "{settings} {operations}");
+        let unchecked = report["unchecked"].to_string();
+        assert_eq!(unchecked.contains("keeps leases"), !passes, "{unchecked}");
+    }
+}
+
+#[test]
 fn own_operation_must_happen_among_random_faults_too() {
     let swarm = "swarm = { from = '15s', until = '30s' }\nheal = '40s'";
     let late = "{ at = '50s', do = 'pause-driver' }";

@@ -44,6 +44,7 @@ pub(crate) fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
     Peer {
         service_address: None,
         availability_zone: None,
+        highest_table: None,
         name: node.name.clone(),
         id: node.id,
         host: "here".to_owned(),

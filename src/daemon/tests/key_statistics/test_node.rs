@@ -40,6 +40,7 @@ impl TestNode {
         let incarnation = incarnation(number);
         let config = NodeConfig {
             availability_zone: None,
+            highest_table: None,
             cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,

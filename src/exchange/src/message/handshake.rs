@@ -58,6 +58,9 @@ pub struct Hello {
     pub service_address: Option<String>,
     /// The node's availability zone, if it has one.
     pub availability_zone: Option<AvailabilityZone>,
+    /// The highest id of a table of which the node's process has had a lease. If the store has
+    /// lost that table, the driver learns from this that the id is taken.
+    pub highest_table: Option<i32>,
 }
 
 impl Hello {
@@ -78,10 +81,13 @@ impl Hello {
         ];
         let count = texts
             .iter()
-            .rposition(|text| text.is_some())
+            .rposition(|text| text.is_some() || self.highest_table.is_some())
             .map_or(0, |last| last + 1);
         for text in texts.into_iter().take(count) {
             put_text(out, text.unwrap_or_default());
+        }
+        if let Some(id) = self.highest_table {
+            out.extend_from_slice(&id.to_le_bytes());
         }
     }
 
@@ -103,6 +109,10 @@ impl Hello {
             address: read_appended(reader, "address")?,
             service_address: read_appended(reader, "address")?,
             availability_zone: read_appended(reader, "availability zone")?.map(Into::into),
+            highest_table: match reader.rest() {
+                [] => None,
+                _ => Some(i32::from_le_bytes(reader.array("highest table")?)),
+            },
         })
     }
 }
@@ -391,10 +401,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_of_hello_is_optional() {
+    fn last_fields_of_hello_are_optional() {
         let mut hello = Hello {
             service_address: None,
             availability_zone: None,
+            highest_table: None,
             age: Duration::from_secs(1),
             cluster: Some(ClusterIdentity::default()),
             node: Incarnation {
@@ -413,7 +424,12 @@ mod tests {
         hello.write(&mut with);
         assert!(with.starts_with(&without));
         assert_eq!(Hello::read(&with).as_ref(), Ok(&hello));
-        with.truncate(with.len() - 1);
-        assert!(Hello::read(&with).is_err());
+        assert!(Hello::read(&with[..with.len() - 1]).is_err());
+
+        hello.highest_table = Some(0x0105);
+        let mut with_table = Vec::new();
+        hello.write(&mut with_table);
+        assert_eq!(with_table, [&with[..], &[0, 0, 0, 0, 5, 1, 0, 0]].concat());
+        assert_eq!(Hello::read(&with_table).as_ref(), Ok(&hello));
     }
 }

@@ -150,6 +150,7 @@ impl Harness {
         let hello = Hello {
             service_address: None,
             availability_zone: None,
+            highest_table: None,
             age: Duration::from_micros(1_000),
             cluster: None,
             node,

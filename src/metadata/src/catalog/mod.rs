@@ -635,12 +635,18 @@ mod tests {
         let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
         let [joined, both] =
             [&first, &drained].map(|catalog| with_state(catalog, "new", MemberState::Member));
-        assert_eq!(drained.record().merge(joined.record()), *both.record());
-        assert_eq!(joined.record().merge(drained.record()), *both.record());
+        assert_eq!(
+            drained.record().merge(joined.record(), true),
+            *both.record()
+        );
+        assert_eq!(
+            joined.record().merge(drained.record(), false),
+            *both.record()
+        );
         recreated.begin_generation(WallTime::ZERO, None);
         for known in [first.record(), drained.record()] {
-            assert_eq!(known.merge(&recreated), recreated);
-            assert_eq!(recreated.merge(known), recreated);
+            assert_eq!(known.merge(&recreated, true), recreated);
+            assert_eq!(recreated.merge(known, false), recreated);
         }
     }
 
@@ -710,8 +716,8 @@ mod tests {
                 MemberState::Forgotten,
             ] {
                 let next = with_state(&last, &format!("pod-{number}"), state);
-                assert_eq!(last.record().merge(next.record()), *next.record());
-                assert_eq!(next.record().merge(last.record()), *next.record());
+                assert_eq!(last.record().merge(next.record(), false), *next.record());
+                assert_eq!(next.record().merge(last.record(), false), *next.record());
                 last = next;
             }
         }

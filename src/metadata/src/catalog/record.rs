@@ -263,21 +263,19 @@ impl ClusterRecord {
 
     /// Repairs the cluster record after the store may have lost writes. `self` is the record that a
     /// driver has seen in the store earlier, and `stored` is the one that it finds now. Returns the
-    /// record that the store should have.
+    /// record that the store should have. It has the commands of `self` if `is_stored_outdated`,
+    /// and otherwise those of `stored`.
     ///
-    /// If the store has lost commands and accepted others since, the lost ones stay lost. Their
-    /// table ids and their nodes are kept in any case. A later generation takes nothing from an
-    /// earlier one.
+    /// The table ids and the nodes of both are kept in any case. A later generation takes nothing
+    /// from an earlier one.
     #[must_use]
-    pub fn merge(&self, stored: &Self) -> Self {
+    pub fn merge(&self, stored: &Self, is_stored_outdated: bool) -> Self {
         match self.identity.generation.cmp(&stored.identity.generation) {
             Ordering::Less => return stored.clone(),
             Ordering::Greater => return self.clone(),
             Ordering::Equal => {}
         }
-        let is_newer = self.supersedes(stored);
-        inject!(RecordNotRestored, let is_newer = false);
-        let (mut merged, other) = if is_newer {
+        let (mut merged, other) = if is_stored_outdated {
             (self.clone(), stored)
         } else {
             (stored.clone(), self)

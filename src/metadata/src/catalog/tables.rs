@@ -161,6 +161,13 @@ impl Tables {
         self.last_id = self.highest_id().saturating_add(skipped as i32);
     }
 
+    /// Skips the id of a table that the store has lost, and the ids of the tables that may have
+    /// been created after it.
+    pub fn skip_lost_ids(&mut self, lost: i32) {
+        let skipped = lost.saturating_add(MIN_SKIPPED_IDS as i32);
+        self.last_id = self.last_id.max(skipped);
+    }
+
     /// Kind, id and number of partitions of each, ascending.
     pub fn iter(&self) -> impl Iterator<Item = ((GroupKind, i32), u32)> {
         self.ranges.iter().flat_map(|range| {

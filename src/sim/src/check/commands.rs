@@ -62,6 +62,8 @@ pub(crate) struct CommandCheck {
     /// their replicas moved away). A replaced node is included because one write can both forget
     /// it and stop listing it.
     absent: BTreeSet<NodeName>,
+    /// The versions of which a driver has warned that it may undo their commands.
+    given_up: BTreeSet<RecordVersion>,
     /// Whether the request that the store is executing writes the cluster record.
     is_swap: bool,
     /// The time from which the checker measures how long a driver has had an outdated cluster
@@ -249,6 +251,11 @@ impl CommandCheck {
         }
     }
 
+    /// Notes that a driver has warned the operator before it replaces `version`.
+    pub(crate) fn on_warning(&mut self, version: RecordVersion) {
+        self.given_up.insert(version);
+    }
+
     pub(crate) fn on_request(&mut self, call: &StoreCall) {
         self.is_swap = matches!(call.request, StoreRequest::SwapRecord(_));
     }
@@ -307,11 +314,11 @@ impl CommandCheck {
         } else if let Some(previous) = previous
             && previous != version
             && !self.is_after(version, previous)
-            && lists_number_of(&record, previous)
+            && !self.given_up.contains(&previous)
         {
             // This version of the cluster record was stored before. A driver is allowed to store it
             // again, for example after the store has lost it, but only if it includes all commands
-            // of the version that it overwrites. See the test
+            // of the version that it overwrites, or if it has warned. See the test
             // `running_driver_stores_a_lost_record_again`.
             return failed(replaced, "a record without this command has replaced it");
         }
@@ -422,16 +429,6 @@ impl CommandCheck {
 fn read(store: &dyn Metastorage) -> Result<Option<ClusterRecord>, StoreError> {
     let catalog = if_intact(read_catalog(store))?.flatten();
     Ok(catalog.map(|catalog| catalog.record().clone()))
-}
-
-/// Whether the history of a cluster record reaches back to the number of `version`.
-///
-/// If it does not, no driver can tell whether `version` is an ancestor of the record, or was made
-/// by a command after a loss of writes. One of the two must then be given up, and the driver keeps
-/// the longer one. See the scenario `restore-beyond-the-listed-versions`.
-fn lists_number_of(record: &ClusterRecord, version: RecordVersion) -> bool {
-    let oldest = record.history.front();
-    oldest.is_some_and(|oldest| oldest.number <= version.number)
 }
 
 fn failed(first: impl Into<String>, second: impl Into<String>) -> CheckResult {

@@ -651,6 +651,9 @@ impl Observer for Checker {
                 }
                 self.lost_leases.on_active(cluster, *driver);
             }
+            ClusterEvent::Driver(_, DriverEvent::UnknownVersionReplaced(version)) => {
+                self.commands.on_warning(*version);
+            }
             ClusterEvent::DriverDown(driver) => self.lost_leases.on_driver_down(*driver),
             ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
             ClusterEvent::NewGeneration => self.lost_leases.on_new_generation(cluster),

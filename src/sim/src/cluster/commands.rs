@@ -12,10 +12,10 @@ use leasehold_driver::Driver;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{
-    AdminCommand, AdminError, Answer, CommandId, RecordChange,
+    AdminCommand, AdminError, Answer, CommandId, NodeCommand, RecordChange,
 };
 use leasehold_metadata::catalog::members::MemberState;
-use leasehold_scenario::{Action, Operation, Process};
+use leasehold_scenario::{Action, Operation, Process, SentCommand};
 use rand::RngExt;
 
 use crate::cluster::Cluster;
@@ -66,14 +66,25 @@ impl Cluster {
         self.unanswered_commands.remove(&id);
         let commands = &mut self.progress.commands;
         if let Some(index) = commands.iter().position(|command| command.id == id) {
-            let index = commands.remove(index).operation;
+            let SentCommand {
+                operation: index,
+                change,
+                ..
+            } = commands.remove(index);
             let operation = &self.ctx.scenario.operations[index];
             let outcome = match &answer {
                 // A command that a fault interrupts has been tested, whatever came of it.
                 Ok(_) | Err(AdminError::OutcomeUnknown(_)) => Ok(()),
                 Err(error) => Err(format!("the cluster refused it: {error}")),
             };
-            self.outcomes.record(index, outcome.map(|()| self.ctx.now));
+            match change {
+                RecordChange::Node(NodeCommand::Drain, name)
+                    if answer.is_ok() && !self.can_drain(&name) =>
+                {
+                    self.outcomes.wait_for_drain(index, name);
+                }
+                _ => self.outcomes.record(index, outcome.map(|()| self.ctx.now)),
+            }
             self.progress_changes += 1;
             if let Err(error) = &answer {
                 let reason = format!("{operation}: {error}");
@@ -81,6 +92,33 @@ impl Cluster {
             }
         }
         self.ctx.emit(ClusterEvent::Answered(id, answer));
+    }
+
+    /// Whether each group with a replica on this node has another one on a member that is up.
+    fn can_drain(&self, name: &NodeName) -> bool {
+        let can_take = |other: &NodeName| {
+            other != name
+                && self.catalog.members().of(other) == MemberState::Member
+                && self.node(other).is_some_and(|node| node.id().is_some())
+        };
+        let mut assignments = self
+            .catalog
+            .groups()
+            .map(|group| self.catalog.assignment(group));
+        assignments
+            .all(|assignment| !assignment.has_replica_on(name) || assignment.has_voter(can_take))
+    }
+
+    /// Lets a drain that could not move all leases count as soon as it can, for example because
+    /// another node is back. The cluster calls this function periodically.
+    pub(super) fn review_drains(&mut self) {
+        for (operation, name) in self.outcomes.take_waiting_drains() {
+            if self.catalog.members().of(&name) == MemberState::Draining && self.can_drain(&name) {
+                self.outcomes.record(operation, Ok(self.ctx.now));
+            } else {
+                self.outcomes.wait_for_drain(operation, name);
+            }
+        }
     }
 
     /// Fails all commands that a driver had not answered when it stopped. The error says that the
@@ -207,8 +245,9 @@ impl Cluster {
                     .as_ref()
                     .is_some_and(|other| Arc::ptr_eq(other.catalog(), &self.catalog))
         });
+        let (record, current) = (new.record(), self.catalog.record());
         if active_driver_has_current
-            && new.record().merge(self.catalog.record()) == *self.catalog.record()
+            && record.merge(current, record.supersedes(current)) == *current
         {
             return;
         }

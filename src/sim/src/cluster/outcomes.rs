@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_scenario::Operation;
 
@@ -36,6 +37,8 @@ pub(super) struct Outcomes {
     /// The latest `delete-keys` or `damage-key`. Only the owner of the stored data knows whether
     /// it has found a key.
     waiting_for_keys: Option<usize>,
+    /// The node of each `drain-node` that can't move all leases.
+    waiting_drains: BTreeMap<usize, NodeName>,
 }
 
 impl Outcomes {
@@ -72,6 +75,16 @@ impl Outcomes {
         if let Some(operation) = self.waiting_for_keys.take() {
             self.record(operation, Ok(shows_by));
         }
+    }
+
+    pub(super) fn wait_for_drain(&mut self, operation: usize, node: NodeName) {
+        let reason = format!("{node} keeps leases that no other node can take");
+        self.record(operation, Err(reason));
+        self.waiting_drains.insert(operation, node);
+    }
+
+    pub(super) fn take_waiting_drains(&mut self) -> BTreeMap<usize, NodeName> {
+        std::mem::take(&mut self.waiting_drains)
     }
 
     /// The scenario's `operations` that have not happened, or have not shown their effect by `now`.

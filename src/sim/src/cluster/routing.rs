@@ -383,6 +383,7 @@ impl Cluster {
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
         self.check_membership();
         self.finish_moves();
+        self.review_drains();
         let time = HybridTimestamp::new(self.ctx.now.millis(), 0);
         let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
             return;

@@ -48,6 +48,7 @@ fn new_node(now: LocalTime) -> Node {
     };
     let config = NodeConfig {
         availability_zone: None,
+        highest_table: None,
         host: "here".to_owned(),
         versions: SUPPORTED_VERSIONS,
         batching: BatchingConfig::default(),

@@ -75,8 +75,23 @@ fn command_after_a_restore_replaces_a_lost_one_whose_ids_are_not_used_later() {
         "drain-node node2 target standby at 22s",
         "create-tables at 45s",
     ]);
-    assert_eq!(table_ids(&stored), [1, 2, 6]);
+    assert_eq!(table_ids(&stored), [1, 2, 10_000_006]);
     assert_eq!(stored.members().get("node2"), Some(MemberState::Draining));
+}
+
+#[test]
+fn id_of_a_lost_table_is_not_used_again_if_only_a_node_remembers_it() {
+    // The first of these commands reaches the driver before the nodes have connected again.
+    for create in ["create-tables at 22001ms", "create-tables at 30s"] {
+        let stored = stored_after(&[
+            "create-tables at 10s",
+            "crash-driver driver1 down 3s at 19s",
+            "crash-driver driver2 down 3s at 19s",
+            "restore-store age 15s down 100ms at 20s",
+            create,
+        ]);
+        assert_eq!(table_ids(&stored), [1, 2, 10_000_004], "{create}");
+    }
 }
 
 #[test]
