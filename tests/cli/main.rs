@@ -69,6 +69,7 @@ mod owner;
 #[cfg(target_os = "linux")]
 mod plain_text;
 mod plan;
+mod plan_page;
 mod plan_sweep;
 mod plan_verdict;
 mod queries;

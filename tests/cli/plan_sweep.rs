@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::support::browser::Browser;
 use crate::support::command::{json_of, stdout_of};
 use crate::support::folders::folder;
+use crate::support::pages::{HAS_COVERED_TEXT, texts};
 
 /// Only the longer of the two lease intervals stays within the quota.
 const OVER_QUOTA: &str =
@@ -61,18 +62,6 @@ fn sweep_varies_nodes_and_tables() {
     assert_eq!(starts, ["nodes,", "3,inva", "5,safe"]);
 }
 
-/// Whether any two texts of the chart overlap, or one is outside the window.
-const HAS_COVERED_TEXT: &str = "[...document.querySelectorAll('svg text')]
-    .map(text => text.getBoundingClientRect())
-    .some((a, index, all) => a.left < 0 || a.right > innerWidth || all.slice(index + 1).some(
-        b => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom))";
-
-fn texts(browser: &Browser, selector: &str) -> Value {
-    browser.value(&format!(
-        "[...document.querySelectorAll('{selector}')].map(element => element.textContent)"
-    ))
-}
-
 #[test]
 #[ignore = "needs chromedriver"]
 fn labels_of_the_page_follow_the_sweep() {
@@ -126,8 +115,8 @@ fn page_shows_which_settings_exceed_a_limit() {
     let is_striped = "[...document.querySelectorAll('#heat-map td')].map(cell => getComputedStyle(cell).backgroundImage != 'none')";
     assert_eq!(browser.value(is_striped), json!([true, false]));
     assert_eq!(texts(&browser, "#choices td:first-child"), json!(["30s"]));
-    assert_eq!(texts(&browser, "#limits td:first-child"), json!(["5s"]));
-    for selector in ["#limits td:last-child", "circle.exceeds"] {
+    assert_eq!(texts(&browser, "#problems td:first-child"), json!(["5s"]));
+    for selector in ["#problems td:last-child", "circle.exceeds"] {
         let text = texts(&browser, selector).to_string();
         assert!(
             text.contains("the store's quota of 26.00 MB, after"),

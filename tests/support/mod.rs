@@ -14,6 +14,7 @@ pub mod ignite;
 pub mod live;
 pub mod load;
 pub mod owner;
+pub mod pages;
 pub mod processes;
 pub mod reports;
 pub mod roles;

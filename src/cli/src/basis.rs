@@ -22,7 +22,7 @@ use serde_json::Value;
 
 use crate::args::tls::TlsFileArgs;
 use crate::output::{
-    CommandError, Context, counted, first_names, print_message, warn, wrapped_list, wrapped_text,
+    CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
 };
 use crate::query::records::warn_of_doubt;
 use crate::query::{Client, Source, connect_or_open};
@@ -208,7 +208,7 @@ impl Basis {
     /// Refuses the given settings that have no effect, or warns of them.
     pub(crate) fn check_effects(&self) -> Result<(), CommandError> {
         for warning in self.settings.check_effects(&self.scenario.config())? {
-            print_message(&wrapped_text(&format!("warning: {warning}")));
+            warn(warning);
         }
         Ok(())
     }

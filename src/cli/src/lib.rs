@@ -44,6 +44,7 @@ mod output_queue;
 mod owner_token;
 mod page;
 mod plan;
+mod printed_warnings;
 mod program;
 mod query;
 mod repeated_warnings;

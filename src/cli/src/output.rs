@@ -26,8 +26,8 @@ pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_message, 
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::output_queue;
 use crate::signals::EndSignal;
+use crate::{output_queue, printed_warnings};
 
 /// Exit code for a wrong command line.
 pub(crate) const USAGE_EXIT_CODE: u8 = 2;
@@ -204,9 +204,11 @@ pub(crate) fn print_message(message: &str) {
     print_above_status(message);
 }
 
-/// Prints a warning to standard error, or logs it if the log is JSON.
+/// Prints a warning to standard error, or logs it if the log is JSON. An HTML page that is written
+/// afterwards repeats the warning.
 pub(crate) fn warn(message: impl Display) {
     let message = limit_message(message.to_string());
+    printed_warnings::record(&message);
     if is_json() {
         return tracing::warn!("{message}");
     }

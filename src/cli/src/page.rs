@@ -2,21 +2,34 @@
 //!
 //! Positions in a chart are percentages, so that its text keeps its size on a narrow screen.
 //!
-//! `check`, `plan` and `compare` use it for `--html`.
+//! `check`, `plan`, `sizes` and `compare` use it for `--html`.
 
 use crate::gate::{Outcome, Verdict};
+use crate::printed_warnings;
 
 /// The page of `--html`.
 pub(crate) struct Page<'a> {
     pub title: &'a str,
-    /// The result of `--fail-above`, which comes before everything else.
-    pub verdict: Option<&'a Verdict>,
-    /// Plain text below the title.
+    pub banner: Option<Banner>,
+    /// The warnings that are part of the report. The page adds those that the command has printed
+    /// to standard error.
+    pub warnings: &'a [String],
+    /// Plain text below the warnings.
     pub lines: &'a [String],
     /// CSS in addition to `page.css`.
     pub style: &'a str,
     /// The `section` elements.
     pub sections: &'a str,
+}
+
+/// The verdict of a page, which comes before everything else. Its texts are plain.
+pub(crate) struct Banner {
+    /// The `id` of the element.
+    pub id: &'static str,
+    /// Decides the colour.
+    pub outcome: Outcome,
+    pub headline: String,
+    pub details: Vec<String>,
 }
 
 impl Page<'_> {
@@ -27,27 +40,64 @@ impl Page<'_> {
             title = escape(self.title),
             common_style = include_str!("page.css"),
             style = self.style,
-            verdict = self.verdict.map(verdict_box).unwrap_or_default(),
+            banner = self
+                .banner
+                .as_ref()
+                .map(Banner::to_html)
+                .unwrap_or_default(),
+            warnings = self.warning_box(),
             lines = lines.join("<br>"),
             sections = self.sections,
         )
     }
+
+    /// Each different warning once. Empty if there are none.
+    fn warning_box(&self) -> String {
+        let mut paragraphs = Vec::new();
+        for warning in self.warnings.iter().chain(&printed_warnings::all()) {
+            let paragraph = format!("<p><b>Warning:</b> {}</p>\n", escape(warning));
+            if !paragraphs.contains(&paragraph) {
+                paragraphs.push(paragraph);
+            }
+        }
+        if paragraphs.is_empty() {
+            return String::new();
+        }
+        format!(
+            "<div id='warnings' class='undecided'>\n{}</div>\n",
+            paragraphs.concat()
+        )
+    }
 }
 
-fn verdict_box(verdict: &Verdict) -> String {
-    let class = match verdict.outcome {
-        Outcome::Passed => "passed",
-        Outcome::Failed => "failed",
-        Outcome::Undecided => "undecided",
-    };
-    let reasons = verdict
-        .reasons()
-        .map(|reason| format!("<p>{}</p>\n", escape(reason)));
-    format!(
-        "<div id='gate' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
-        verdict.headline(),
-        reasons.collect::<String>()
-    )
+impl Banner {
+    /// The result of `--fail-above`.
+    pub(crate) fn of_gate(verdict: &Verdict) -> Self {
+        Self {
+            id: "gate",
+            outcome: verdict.outcome,
+            headline: verdict.headline().to_owned(),
+            details: verdict.reasons().map(str::to_owned).collect(),
+        }
+    }
+
+    fn to_html(&self) -> String {
+        let class = match self.outcome {
+            Outcome::Passed => "passed",
+            Outcome::Failed => "failed",
+            Outcome::Undecided => "undecided",
+        };
+        let details = self
+            .details
+            .iter()
+            .map(|detail| format!("<p>{}</p>\n", escape(detail)));
+        format!(
+            "<div id='{}' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
+            self.id,
+            escape(&self.headline),
+            details.collect::<String>()
+        )
+    }
 }
 
 /// A vertical grid line with its label. `x` is in percent from the left.

@@ -65,7 +65,8 @@ impl SeedPage<'_> {
         );
         let page = Page {
             title: &title,
-            verdict: None,
+            banner: None,
+            warnings: &[],
             lines: &[],
             style: &[library("uPlot.min.css"), include_str!("page.css")].join("\n"),
             sections: &sections,

@@ -5,14 +5,19 @@
 //! runs the simulations in parallel. With `--sweep` it does that for each combination of the values
 //! of one or two settings, and calls each combination a *cell*.
 //!
-//! `verdict.rs` writes the opening sentences, and the other submodules print the details.
+//! `verdict.rs` and `sweep_verdict.rs` write the opening sentences, and the other submodules print
+//! the details.
 
 mod chart;
 mod page;
+mod problems;
 mod report;
+mod settings;
 mod side_by_side;
 mod summary;
 mod sweep;
+mod sweep_report;
+mod sweep_verdict;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -51,6 +56,8 @@ use crate::output::{
 };
 use crate::output_file;
 use crate::plan::report::Report;
+use crate::plan::settings::{ListedSettings, StorageFlags};
+use crate::plan::sweep_report::SweepReport;
 
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
@@ -389,6 +396,7 @@ impl Plan {
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
             storage: StorageForecast::of(trial, &hour, capacity).context("simulation")?,
+            settings: self.listed_settings(basis, SIMULATED, capacity),
         })
     }
 
@@ -458,48 +466,46 @@ impl Plan {
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);
         let fixed = sweep::fixed_settings(basis, sweep)?;
-        let cluster = sweep::describe_cluster(trial, sweep);
-        let statements = verdict::of_sweep(basis, trial, sweep, &cells);
-        let mut paragraphs = statements.paragraphs();
-        let verdict = paragraphs.concat();
-        let sources = verdict::sources(&[(trial, capacity)]);
-        let assumptions = verdict::assumptions(basis, &fixed);
-        let assumptions = assumptions.as_deref().map(paragraph).unwrap_or_default();
-        paragraphs.push(format!("{sources}{assumptions}"));
+        let report = SweepReport {
+            basis,
+            trial,
+            capacity,
+            sweep,
+            cells,
+            settings: self.listed_settings(basis, &fixed, capacity),
+            fixed,
+        };
         // Each output is made even if the other one fails.
         let written = self.html.as_ref().map_or(Ok(()), |file| {
-            let values: Vec<_> = basis
-                .values(&fixed)
-                .map(|(name, value)| format!("{name} {value}"))
-                .collect();
-            let mut lines = vec![cluster.clone(), values.join(" · ") + " (* means assumed)"];
-            lines.extend(basis.notes(&fixed));
-            output_file::write(
-                file,
-                page::to_html(&paragraphs, &lines, sweep, &cells).as_bytes(),
-                self.force,
-            )
+            output_file::write(file, page::to_html(&report).as_bytes(), self.force)
         });
-        written.and(match (self.json, self.csv) {
-            (true, _) => {
-                let mut json = sweep::to_json(report::settings_to_json(trial), &cells);
-                json["problems"] = json!(statements.problems());
-                output::print_json(&basis.add_to_json(&fixed, json))
-            }
-            (_, true) => output::print(&sweep::to_csv(&cells)),
-            _ if self.all => output::print(&format!(
-                "{verdict}\n{sources}{assumptions}{}\n{cluster}{}",
-                sweep::to_text(sweep, &cells),
-                basis.to_last_section(&fixed)
-            )),
-            _ => {
-                let table = sweep::overview(sweep, &cells);
-                let answer = format!("{verdict}\n{table}");
-                output::print(&summary::of_answer(
-                    &answer, &sources, basis, &cluster, &fixed,
-                ))
-            }
-        })
+        let printed = if self.json {
+            output::print_json(&report.to_json())
+        } else if self.csv {
+            output::print(&sweep::to_csv(&report.cells))
+        } else if self.all {
+            output::print(&report.to_text())
+        } else {
+            output::print(&report.to_short_text())
+        };
+        written.and(printed)
+    }
+
+    /// The settings in `names`, and everything else that the forecast was given.
+    fn listed_settings(
+        &self,
+        basis: &Basis,
+        names: &[&'static str],
+        capacity: Capacity,
+    ) -> ListedSettings {
+        let flags = StorageFlags {
+            age: self.age,
+            tables_per_day: self.tables_per_day,
+            zones_per_day: self.zones_per_day,
+            max_request_bytes: self.max_request_bytes,
+            quota_bytes: self.quota_bytes,
+        };
+        ListedSettings::new(basis, names, self.sweep.as_ref(), flags, capacity)
     }
 }
 

@@ -1,69 +1,209 @@
-//! The page of `plan --sweep --html`: a heat map of the margins, a chart of the stored bytes
-//! against the outage, and tables of the settings that are recommended or exceed a limit. A *cell*
-//! is the forecast for one combination of the swept values. `page.html` is the template of the
-//! sections.
+//! The page of `plan --sweep --html`: the verdict, a heat map of the margins, a chart of the stored
+//! bytes against the outage, and tables of the settings that are recommended or have a problem. A
+//! *cell* is the forecast for one combination of the swept values. `page.html` is the template of
+//! the sections.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use leasehold_format::model::time::{DurationExt, MICROSECOND, SignedDuration};
-use leasehold_sim::plan::margin::Verdict;
+use leasehold_sim::plan::margin::{LapseCause, Verdict};
+use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 
+use crate::gate::Outcome;
 use crate::output::bytes;
-use crate::page::{Page, escape, table_row};
+use crate::page::{Banner, Page, escape, table_row};
 use crate::plan::chart::{self, Dot};
+use crate::plan::problems::{self, describe_lapse_causes};
 use crate::plan::report::{in_seconds, percent};
-use crate::plan::sweep::{TIGHT, errors, recommendation, value_text};
+use crate::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, value_text};
+use crate::plan::sweep_report::SweepReport;
 use crate::plan::verdict::describe_exceeded;
 
-const LIMIT_LEGEND: &str = "<li><i class='exceeds'></i>Striped, or a point with a red ring: a limit is exceeded within a year, so the setting is not recommended.</li>";
+/// The colour of a cell or a point. The legend has this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rating {
+    Recommended,
+    Safe,
+    Tight,
+    AtRisk,
+    MayLapse,
+    Lapses,
+    /// The cluster is unsafe, can't store its leases, or never recovers from a crash.
+    Broken,
+    Invalid,
+}
 
-pub(crate) fn to_html(
-    verdict: &[String],
-    settings: &[String],
-    sweep: &Sweep,
-    cells: &[Cell],
-) -> String {
-    let errors = errors(cells).into_iter().map(|error| {
-        format!(
-            "<li><i class='invalid'></i>Invalid: {}.</li>",
-            escape(error)
-        )
-    });
-    let settings: Vec<_> = settings.iter().map(|line| escape(line)).collect();
-    let exceeding: Vec<_> = cells
-        .iter()
-        .filter(|cell| cell.exceeded_limit.is_some())
-        .collect();
-    let limit_legend = if exceeding.is_empty() {
-        ""
-    } else {
-        LIMIT_LEGEND
-    };
-    let parts = [
-        ("{tight}", TIGHT.to_owned()),
-        ("{sensible}", recommendation(sweep)),
-        ("{limit legend}", limit_legend.to_owned()),
-        ("{errors}", errors.collect()),
-        ("{caption}", caption(sweep)),
-        ("{limits}", limits(&exceeding)),
-        ("{heat map}", heat_map(sweep, cells)),
-        ("{chart}", chart(sweep, cells)),
-        ("{choices}", choices(cells)),
-        ("{settings}", settings.join("<br>")),
-    ];
-    let sections = parts.iter().fold(
-        include_str!("page.html").to_owned(),
-        |page, (name, part)| page.replace(name, part),
+impl Rating {
+    /// Only a cell without any problem is safe or recommended.
+    fn of(cell: &Cell) -> Self {
+        let Some(verdict) = cell.verdict else {
+            return Self::Invalid;
+        };
+        match (verdict, cell.problems.first()) {
+            (Verdict::Lapses, _) => Self::Lapses,
+            (
+                _,
+                Some(
+                    Problem::UnsafeDrift
+                    | Problem::Misread
+                    | Problem::UnfitFormat
+                    | Problem::NoRecovery,
+                ),
+            ) => Self::Broken,
+            (Verdict::MayLapse, _) => Self::MayLapse,
+            (_, Some(_)) => Self::AtRisk,
+            (Verdict::Tight, None) => Self::Tight,
+            (Verdict::Safe, None) if cell.is_recommended => Self::Recommended,
+            (Verdict::Safe, None) => Self::Safe,
+        }
+    }
+
+    const fn class(self) -> &'static str {
+        match self {
+            Self::Recommended => "sensible",
+            Self::Safe => "safe",
+            Self::Tight => "tight",
+            Self::AtRisk => "at-risk",
+            Self::MayLapse => "may-lapse",
+            Self::Lapses => "lapses",
+            Self::Broken => "broken",
+            Self::Invalid => "invalid",
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Recommended => "Recommended",
+            Self::Safe => "Safe",
+            Self::Tight => "Tight",
+            Self::AtRisk => "At risk",
+            Self::MayLapse => "Leases may lapse",
+            Self::Lapses => "Leases lapse",
+            Self::Broken => "Not safe",
+            Self::Invalid => "Invalid",
+        }
+    }
+
+    /// What the rating means in this sweep, without a full stop. The legend has an entry for each
+    /// text.
+    fn meanings(self, sweep: &Sweep, cells: &[Cell]) -> Vec<String> {
+        let causes = |verdict| describe_lapse_causes(cells, verdict).unwrap_or_default();
+        match self {
+            Self::Recommended => vec![recommendation(sweep)],
+            Self::Safe => {
+                vec!["renewals have enough time to spare, and no problem was found".to_owned()]
+            }
+            Self::Tight => vec![TIGHT.to_owned()],
+            Self::AtRisk => vec![
+                "leases are renewed in time, but the cluster has the problem that the cell names"
+                    .to_owned(),
+            ],
+            Self::MayLapse => vec![causes(Verdict::MayLapse)],
+            Self::Lapses => vec![format!(
+                "{}. The cell shows for how much of the time partitions are not served",
+                causes(Verdict::Lapses)
+            )],
+            Self::Broken => {
+                let cells = cells.iter().filter(|cell| Self::of(cell) == self);
+                let worst: BTreeSet<_> = cells.filter_map(|cell| cell.problems.first()).collect();
+                worst.into_iter().copied().map(problems::describe).collect()
+            }
+            Self::Invalid => errors(cells).into_iter().cloned().collect(),
+        }
+    }
+}
+
+pub(crate) fn to_html(report: &SweepReport<'_>) -> String {
+    let sweep = report.sweep;
+    let cells = &report.cells;
+    let sections = format!(
+        include_str!("page.html"),
+        heat_map = heat_map(sweep, cells),
+        legend = legend(sweep, cells),
+        caption = caption(sweep),
+        chart = chart(sweep, cells),
+        outage_note = OUTAGE_NOTE,
+        choices = choices(cells),
+        problems = problem_section(cells),
+        settings = settings_text(report),
     );
+    let (banner, mut lines) = verdict(report);
+    lines.push(report.assumptions());
     let page = Page {
         title: "leasehold plan",
-        verdict: None,
-        lines: verdict,
+        banner: Some(banner),
+        warnings: &[],
+        lines: &lines,
         style: include_str!("page.css"),
         sections: &sections,
     };
     page.to_html()
+}
+
+/// Divides the statements of the verdict into a banner and the lines below it. The banner has the
+/// first statement, and all that report a problem.
+fn verdict(report: &SweepReport<'_>) -> (Banner, Vec<String>) {
+    let statements = report.statements();
+    let problems = statements.problems().len();
+    let is_tight = |cell: &Cell| cell.verdict == Some(Verdict::Tight);
+    let outcome = if problems > 0 {
+        Outcome::Failed
+    } else if report.cells.iter().any(is_tight) {
+        Outcome::Undecided
+    } else {
+        Outcome::Passed
+    };
+    let mut sentences = statements.sentences().map(str::to_owned);
+    let banner = Banner {
+        id: "verdict",
+        outcome,
+        headline: sentences.next().unwrap_or_default(),
+        details: sentences
+            .by_ref()
+            .take(problems.saturating_sub(1))
+            .collect(),
+    };
+    (banner, sentences.collect())
+}
+
+/// The items of the legend. It explains only the colours that the heat map has.
+fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
+    let item =
+        |class: &str, text: &str| format!("<li><i class='{class}'></i>{}.</li>\n", escape(text));
+    let mut html = String::new();
+    for rating in cells.iter().map(Rating::of).collect::<BTreeSet<_>>() {
+        for meaning in rating.meanings(sweep, cells) {
+            html += &item(rating.class(), &format!("{}: {meaning}", rating.name()));
+        }
+    }
+    if cells.iter().any(is_recommended_despite_risk) {
+        html += &item("at-risk framed", "Framed: recommended, but at risk");
+    }
+    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
+        let text = "Striped, or a point with a red ring: a limit is exceeded within a year, so the \
+                    setting is not recommended";
+        html += &item("exceeds", text);
+    }
+    html
+}
+
+/// The HTML of the cluster's size, its settings, the notes on them, and the source of the figures.
+fn settings_text(report: &SweepReport<'_>) -> String {
+    let listed = &report.settings;
+    let values: Vec<_> = listed
+        .settings
+        .iter()
+        .map(|setting| format!("<span>{}</span>", escape(&setting.text())))
+        .collect();
+    let mut lines = vec![
+        escape(&report.describe_cluster()),
+        values.join(" · ") + " (* means assumed)",
+    ];
+    lines.extend(listed.notes.iter().map(|note| escape(note)));
+    lines.push(escape(&report.sources()));
+    lines.join("<br>")
 }
 
 fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
@@ -92,11 +232,14 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
         );
         for cell in row {
             let margin = cell.margin.unwrap_or_default();
-            let text = match cell.verdict {
+            let mut text = match cell.verdict {
                 None => "–".to_owned(),
                 Some(Verdict::Lapses) => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
                 Some(_) => format!("{:.2}", in_seconds(margin)),
             };
+            if let Some(problem) = named_problems(cell).next() {
+                let _ = write!(text, "<small>{}</small>", problems::label(problem));
+            }
             let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;
             let shade = 100.0 * share.sqrt();
             let _ = write!(
@@ -173,35 +316,59 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
 
 /// The HTML rows of the table that lists the recommended combinations of settings.
 fn choices(cells: &[Cell]) -> String {
+    let has_risks = cells.iter().any(is_recommended_despite_risk);
+    let row = |cell: &Cell| {
+        let mut row = figures(cell);
+        if has_risks {
+            row.push(describe_problems(cell));
+        }
+        row
+    };
     let recommended: Vec<_> = cells
         .iter()
         .filter(|cell| cell.is_recommended)
-        .map(figures)
+        .map(row)
         .collect();
     if !recommended.is_empty() {
         return table_rows(recommended);
     }
     let reason = if cells.iter().any(|cell| cell.verdict == Some(Verdict::Safe)) {
-        "Each combination with enough time to spare exceeds a limit, or does not recover from a crash."
+        "Each combination with enough time to spare has a problem."
+    } else if cells
+        .iter()
+        .any(|cell| cell.lapse_cause() == Some(LapseCause::ShortDetection))
+    {
+        "No combination in these ranges can be recommended. Try a longer detection time."
     } else {
         "No combination in these ranges has enough time to spare. Try longer lease intervals."
     };
     table_row("td", &[reason])
 }
 
-/// The section that lists the combinations which exceed a limit. Empty if there are none.
-fn limits(exceeding: &[&Cell]) -> String {
-    if exceeding.is_empty() {
+/// The section that lists the combinations with [problems](named_problems). Empty if there are
+/// none.
+fn problem_section(cells: &[Cell]) -> String {
+    let rows: Vec<_> = cells
+        .iter()
+        .filter(|cell| named_problems(cell).next().is_some())
+        .map(|cell| settings(cell).chain([describe_problems(cell)]).collect())
+        .collect();
+    if rows.is_empty() {
         return String::new();
     }
-    let rows = exceeding
-        .iter()
-        .map(|cell| settings(cell).chain(exceeded_limit(cell)).collect());
     format!(
-        "<section>\n<h2>Settings that exceed a limit</h2>\n<p>The table shows the first limit that each combination exceeds within a year.</p>\n\
-         <div class='scroll'><table id='limits' class='figures'>\n{}</table></div>\n</section>",
-        table_rows(rows.collect())
+        "<section>\n<h2>Settings with a problem</h2>\n\
+         <p>Each row begins with its worst problem.</p>\n\
+         <div class='scroll'><table id='problems' class='figures'>\n{}</table></div>\n</section>",
+        table_rows(rows)
     )
+}
+
+/// The problems that the page names for a cell, with the worst first. Slow renewals are left out,
+/// because the margin and the colour of the cell show them.
+fn named_problems(cell: &Cell) -> impl Iterator<Item = Problem> {
+    let problems = cell.problems.iter().copied();
+    problems.filter(|problem| *problem != Problem::Lapse(LapseCause::SlowRenewals))
 }
 
 /// The HTML rows of a table. Each row is a list of labels with their values, and the labels of the
@@ -224,11 +391,24 @@ fn settings(cell: &Cell) -> impl Iterator<Item = (String, String)> {
     point.map(|(setting, value)| (label(*setting), value_text(*value)))
 }
 
-fn exceeded_limit(cell: &Cell) -> Option<(String, String)> {
-    Some((
-        "exceeds".to_owned(),
-        describe_exceeded(cell.exceeded_limit.as_ref()?),
-    ))
+/// A label, and all problems of a cell.
+fn describe_problems(cell: &Cell) -> (String, String) {
+    let texts: Vec<_> = cell
+        .problems
+        .iter()
+        .map(|problem| match (problem, &cell.exceeded_limit) {
+            (Problem::ExceededLimit, Some(crossing)) => {
+                format!("exceeds {}", describe_exceeded(crossing))
+            }
+            _ => problems::label(*problem).to_owned(),
+        })
+        .collect();
+    let text = if texts.is_empty() {
+        "none".to_owned()
+    } else {
+        texts.join("; ")
+    };
+    ("problems".to_owned(), text)
 }
 
 /// The swept settings of one combination and its results, as pairs of a label and a formatted
@@ -260,38 +440,29 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
         .collect()
 }
 
+/// The tooltip of a cell or a point. It has no text from the user, so it is safe in an attribute.
 fn describe(cell: &Cell) -> String {
     let lines = figures(cell)
         .into_iter()
-        .chain(exceeded_limit(cell))
+        .chain(cell.verdict.map(|_| describe_problems(cell)))
         .map(|(name, value)| format!("{name}: {value}\n"));
-    let verdict = if cell.is_recommended {
-        "recommended"
-    } else {
-        class(cell)
-    };
-    lines.collect::<String>() + verdict
+    lines.collect::<String>() + Rating::of(cell).name()
 }
 
 /// The CSS classes of a cell or a point.
 fn classes(cell: &Cell) -> String {
-    let limit = if cell.exceeded_limit.is_some() {
-        " exceeds"
-    } else {
-        ""
-    };
-    format!("{}{limit}", class(cell))
+    let mut classes = vec![Rating::of(cell).class()];
+    if is_recommended_despite_risk(cell) {
+        classes.push("framed");
+    }
+    if cell.exceeded_limit.is_some() {
+        classes.push("exceeds");
+    }
+    classes.join(" ")
 }
 
-fn class(cell: &Cell) -> &'static str {
-    match cell.verdict {
-        _ if cell.is_recommended => "sensible",
-        None => "invalid",
-        Some(Verdict::Lapses) => "lapses",
-        Some(Verdict::MayLapse) => "may-lapse",
-        Some(Verdict::Tight) => "tight",
-        Some(Verdict::Safe) => "safe",
-    }
+fn is_recommended_despite_risk(cell: &Cell) -> bool {
+    cell.is_recommended && !cell.problems.is_empty()
 }
 
 fn label(setting: Setting) -> String {

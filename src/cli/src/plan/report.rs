@@ -14,7 +14,7 @@ use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::experiment::Impact;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
-use leasehold_sim::plan::margin::{Margin, Term};
+use leasehold_sim::plan::margin::{LapseCause, Margin, Term};
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Crossing, FormatCost, StorageForecast};
 use leasehold_sim::plan::tolerances::{Cause, Tolerance};
@@ -26,6 +26,8 @@ use crate::output::{
     self, Table, bytes, count, counted, decimal, first_names, paragraph, short_duration, table,
     utc, wrapped_list,
 };
+use crate::plan::problems::describe_lapse_cause;
+use crate::plan::settings::ListedSettings;
 
 /// 100 years. If a limit is exceeded only after more days than this, the report gives no date for
 /// it.
@@ -102,10 +104,11 @@ pub(crate) struct Report<'a> {
     /// How far each disturbance can grow before a lease lapses. This takes many simulations, so it
     /// is empty without `--all` or `--json`.
     pub tolerances: Vec<Tolerance>,
-    /// The outage that each failure causes. Empty if slow renewals make leases lapse even without
+    /// The outage that each failure causes. Empty if leases can lapse even without
     /// a failure, because failures are then not simulated.
     pub failures: Vec<FailureCost>,
     pub storage: StorageForecast,
+    pub settings: ListedSettings,
 }
 
 impl Report<'_> {
@@ -128,13 +131,13 @@ impl Report<'_> {
     pub(crate) fn details(&self) -> String {
         let mut sections = vec![
             MARGIN.to_text() + &self.margin(),
-            TOLERANCES.to_text() + &self.tolerances(),
+            TOLERANCES.to_text() + &self.tolerances() + &self.tolerance_note(),
         ];
         sections.extend(self.failures());
         sections.extend([
             heading("Bytes stored") + &self.sizes(),
             heading("When a limit is exceeded") + &self.limits(),
-            self.basis.to_last_section(SIMULATED),
+            self.settings.to_text(),
         ]);
         sections.join("\n")
     }
@@ -186,14 +189,23 @@ impl Report<'_> {
         } else {
             "no lease lapsed".to_owned()
         };
+        let conclusion = match margin.lapse_cause {
+            None | Some(LapseCause::SlowRenewals) => format!(
+                "A stall of the driver or the store can cause a lapse if it exceeds {}.\n",
+                seconds(margin.max_stall)
+            ),
+            Some(cause) => paragraph(&format!(
+                "The margin is large enough, but leases can still lapse, because {}.",
+                describe_lapse_cause(cause)
+            )),
+        };
         format!(
             "{}\nA stored renewal takes up to {} more to reach the holder.\n\
              In a simulated hour, {result}.\n\
-             A stall of the driver or the store can cause a lapse if it exceeds {}.\n\
+             {conclusion}\
              The store gets {} writes a day.\n",
             sum.text(),
             seconds(margin.delivery),
-            seconds(margin.max_stall),
             count(margin.writes_per_day)
         )
     }
@@ -214,6 +226,22 @@ impl Report<'_> {
             &["disturbance", "in this forecast", "first lease lapses at"],
             self.tolerances.iter().map(row),
         )
+    }
+
+    /// Explains the tolerances of a cluster whose leases lapse without any disturbance. Empty for
+    /// other clusters.
+    pub(crate) fn tolerance_note(&self) -> String {
+        match self.margin.lapse_cause {
+            Some(cause) if self.margin.lapses_at_p99 => {
+                let note = format!(
+                    "These simulations give each message the longest delay. Leases then lapse \
+                     without any disturbance, because {}.",
+                    describe_lapse_cause(cause)
+                );
+                format!("\n{}", paragraph(&note))
+            }
+            _ => String::new(),
+        }
     }
 
     /// The sections on the outages after each failure. `None` if no failure was simulated.

@@ -35,7 +35,8 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let tolerances = section(reports, "first lease lapses at", |report| {
         report.tolerances.iter().map(describe_tolerance).collect()
     });
-    sections.push(TOLERANCES.to_text() + &tolerances);
+    let notes: BTreeSet<_> = reports.iter().map(Report::tolerance_note).collect();
+    sections.push(TOLERANCES.to_text() + &tolerances + &String::from_iter(notes));
     sections.extend(failure_sections(reports));
     sections.push(heading("Bytes stored") + &section(reports, "", sizes));
     for report in reports {
@@ -75,11 +76,8 @@ fn failure_sections(reports: &[Report<'_>]) -> Vec<String> {
 fn settings_section(reports: &[Report<'_>]) -> String {
     let mut text = section(reports, "Settings (* means assumed)", settings);
     let mut seen = BTreeSet::new();
-    for note in reports
-        .iter()
-        .flat_map(|report| report.basis.notes(SIMULATED))
-    {
-        if seen.insert(note.clone()) {
+    for note in reports.iter().flat_map(|report| &report.settings.notes) {
+        if seen.insert(note) {
             let _ = writeln!(text, "{note}");
         }
     }
@@ -125,17 +123,15 @@ fn settings(report: &Report<'_>) -> Vec<Row> {
         "leases".to_owned(),
         count(report.trial.state.leases.len() as u64),
     )];
-    for (name, value) in report
-        .basis
-        .values(SIMULATED)
-        .filter(|(name, _)| *name != "model")
-    {
+    let settings = report.settings.settings.iter();
+    for setting in settings.filter(|setting| setting.name != "model") {
         // `store-latency` can have several percentiles, separated by commas. Each gets its own
         // line.
         rows.extend(
-            value
+            setting
+                .value
                 .split(',')
-                .map(|part| (name.to_owned(), part.to_owned())),
+                .map(|part| (setting.name.to_owned(), part.to_owned())),
         );
     }
     rows

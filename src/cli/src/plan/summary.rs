@@ -1,24 +1,11 @@
 //! The answer of `plan` without `--all`: the verdict, and what it rests on.
 
 use crate::basis::{Basis, SIMULATED};
-use crate::output::wrapped_list;
 use crate::plan::report::{Report, describe_cluster};
 use crate::plan::verdict;
 
 /// The height of a standard terminal, into which the answer should fit.
 const MAX_LINES: usize = 24;
-
-/// The settings on which the verdict depends most.
-const MAIN_SETTINGS: [&str; 8] = [
-    "model",
-    "lease-interval",
-    "max-skew",
-    "detection",
-    "format",
-    "layout",
-    "retain",
-    "store-latency",
-];
 
 /// The verdict of one model, or those of several.
 pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
@@ -29,7 +16,7 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
             &answer,
             &sources,
             report.basis,
-            &describe_cluster(report.trial),
+            &(describe_cluster(report.trial) + &report.settings.to_short_text()),
             SIMULATED,
         );
     }
@@ -46,25 +33,18 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     text + &sources + &last_lines(ages, has_assumptions)
 }
 
-/// Completes `answer` with the paragraph `sources`, which says where its figures come from. The
-/// sentence `cluster` and the main settings follow if they fit on the screen. `names` are the
-/// settings that may be listed, which excludes those that `--sweep` varies.
+/// Completes `answer` with the paragraph `sources`, which says where its figures come from.
+/// `settings` describes the cluster and its main settings, and follows if it fits on the screen.
+/// `names` are the settings that may be assumed, which excludes those that `--sweep` varies.
 pub(crate) fn of_answer(
     answer: &str,
     sources: &str,
     basis: &Basis,
-    cluster: &str,
+    settings: &str,
     names: &[&str],
 ) -> String {
     let last_lines = last_lines(basis.ages_note(), basis.assumes_any(names));
-    let mut main_names = names.to_vec();
-    main_names.retain(|name| MAIN_SETTINGS.contains(name));
-    let settings = basis
-        .values(&main_names)
-        .map(|(name, value)| format!("{name} {value}"));
-    let title = "Settings (* means assumed):".to_owned();
-    let settings = wrapped_list([title].into_iter().chain(settings));
-    let text = format!("{answer}\n{sources}\n{cluster}{settings}\n{last_lines}");
+    let text = format!("{answer}\n{sources}\n{settings}\n{last_lines}");
     if text.lines().count() <= MAX_LINES {
         text
     } else {

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use leasehold_format::model::time::{DurationExt, SHORT_LEASE};
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_sim::plan::margin::Verdict;
+use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::storage::LimitKind;
 use leasehold_sim::plan::sweep::{self, Cell, Setting, Sweep};
 use leasehold_sim::plan::trial::Trial;
@@ -14,10 +15,15 @@ use serde_json::{Value, json};
 
 use crate::basis::{Basis, SIMULATED};
 use crate::output::{CommandError, Table, bytes, count, paragraph, table};
+use crate::plan::problems::describe_lapse_causes;
 use crate::plan::report::{self, heading, in_seconds, short_time};
 
 /// Why a margin is [tight](Verdict::Tight).
 pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
+
+/// What the outages of a sweep leave out.
+pub(crate) const OUTAGE_NOTE: &str = "If only some partitions can fail over, the outage is that of \
+    those partitions. A sweep simulates no other failure than this crash.";
 
 /// The width of a standard terminal. A wider table is split into several.
 const MAX_WIDTH: usize = 80;
@@ -25,8 +31,9 @@ const MAX_WIDTH: usize = 80;
 const SHORT_LEGEND: &str = "* is recommended, ! is tight, ? may lapse, and - has no figure.\n";
 
 /// The CSV columns that follow the swept settings. They have the names of the JSON fields.
-/// `exceeded_limit` is an object in JSON, of which the CSV has only the `kind`.
-const FIELDS: [&str; 7] = [
+/// `exceeded_limit` is an object in JSON, of which the CSV has only the `kind`. The `problems` are
+/// separated by spaces.
+const FIELDS: [&str; 8] = [
     "verdict",
     "is_recommended",
     "margin_us",
@@ -34,6 +41,7 @@ const FIELDS: [&str; 7] = [
     "node_outage_us",
     "bytes_per_day",
     "exceeded_limit",
+    "problems",
 ];
 
 /// The values of a combination, as if they were given on the command line.
@@ -136,13 +144,14 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
             .right("stored in the next day", |(_, cell)| stored(cell))
             .right("exceeded", |(_, cell)| exceeded_limit(cell))
             .only_if(cells.iter().any(|cell| cell.exceeded_limit.is_some()));
-        return table.text() + SHORT_LEGEND;
+        return table.text() + SHORT_LEGEND + problem_legend(cells);
     };
     format!(
-        "The margin of a renewal in seconds, with a column for each {}:\n{}{SHORT_LEGEND}{}",
+        "The margin of a renewal in seconds, with a column for each {}:\n{}{SHORT_LEGEND}{}{}",
         noun(columns.setting),
         grid(sweep, cells, &margin_and_limit),
-        limit_legend(cells)
+        limit_legend(cells),
+        problem_legend(cells)
     )
 }
 
@@ -164,7 +173,8 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
         "Longest outage after the crash of a node, in seconds",
         &outage,
     );
-    text += "\nIf only some partitions can fail over, the table shows their outage.\n";
+    text.push('\n');
+    text += &paragraph(OUTAGE_NOTE);
     text += &section("Bytes stored in the next day", &stored);
     if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
         text += &section(
@@ -178,12 +188,19 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
 /// Explains the marks in the tables.
 fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
     let mut text = format!(
-        "\n{}! is tight: {TIGHT}.\n\
-         ? may lapse: the slowest writes and messages leave no time to spare.\n\
-         \"lapses\" means that leases expire because their renewal comes too late.\n",
+        "\n{}! is tight: {TIGHT}.\n",
         paragraph(&format!("* is recommended: {}.", recommendation(sweep)))
     );
+    if let Some(causes) = describe_lapse_causes(cells, Verdict::MayLapse) {
+        text += &paragraph(&format!("? may lapse: {causes}."));
+    }
+    if let Some(causes) = describe_lapse_causes(cells, Verdict::Lapses) {
+        text += &paragraph(&format!(
+            "\"lapses\" means that leases expire, because {causes}."
+        ));
+    }
     text += limit_legend(cells);
+    text += problem_legend(cells);
     for error in errors(cells) {
         text.push_str(&paragraph(&format!("- is invalid: {error}.")));
     }
@@ -197,6 +214,21 @@ fn limit_legend(cells: &[Cell]) -> &'static str {
     } else {
         ""
     }
+}
+
+/// Explains the mark for [other problems](has_other_problem). Empty if no cell has that mark.
+fn problem_legend(cells: &[Cell]) -> &'static str {
+    if cells.iter().any(has_other_problem) {
+        "x has one of the problems that are named above.\n"
+    } else {
+        ""
+    }
+}
+
+/// Whether a cell has a problem for which the tables have no mark of its own.
+fn has_other_problem(cell: &Cell) -> bool {
+    let mut problems = cell.problems.iter();
+    problems.any(|problem| !matches!(problem, Problem::Lapse(_) | Problem::ExceededLimit))
 }
 
 /// The margin in a table that has no column for the exceeded limits.
@@ -250,7 +282,8 @@ fn marked(cell: &Cell, value: String) -> String {
         _ if cell.is_recommended => "*",
         _ => "",
     };
-    format!("{mark}{value}")
+    let problem = if has_other_problem(cell) { "x" } else { "" };
+    format!("{problem}{mark}{value}")
 }
 
 /// A table with one value for each cell, or several tables if its columns don't fit on a line.
@@ -281,11 +314,7 @@ fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> Strin
         .unwrap_or_default()
 }
 
-pub(crate) fn to_json(settings: Value, cells: &[Cell]) -> Value {
-    json!({ "settings": settings, "cells": cells.iter().map(cell_to_json).collect::<Value>() })
-}
-
-fn cell_to_json(cell: &Cell) -> Value {
+pub(crate) fn cell_to_json(cell: &Cell) -> Value {
     let mut object = json!(cell);
     for (setting, value) in &cell.point {
         object[field_name(*setting)] = json!(value.number());
@@ -313,6 +342,10 @@ pub(crate) fn to_csv(cells: &[Cell]) -> String {
             Value::Null => String::new(),
             Value::String(text) => text.clone(),
             Value::Object(_) => cell[name]["kind"].as_str().unwrap_or_default().to_owned(),
+            Value::Array(items) => {
+                let names: Vec<_> = items.iter().filter_map(Value::as_str).collect();
+                names.join(" ")
+            }
             value => value.to_string(),
         });
         let _ = writeln!(text, "{}", values.collect::<Vec<_>>().join(","));

@@ -1,5 +1,6 @@
-//! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a
-//! sweep. The worst problem comes first, so that the first line is the result.
+//! The sentences with which `plan` begins. They sum up the forecast for one cluster, with the
+//! worst problem first, so that the first line is the result. `sweep_verdict.rs` has the sentences
+//! for a sweep.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -8,25 +9,24 @@ use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM};
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
-use leasehold_sim::plan::margin::Verdict;
+use leasehold_sim::plan::margin::{LapseCause, Verdict};
+use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, Crossing, LimitKind};
-use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 use leasehold_sim::plan::trial::Trial;
 
 use crate::basis::Basis;
 use crate::output::{bytes, count, counted, paragraph};
+use crate::plan::problems::describe_lapse_cause;
 use crate::plan::report::{
     MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent,
 };
-use crate::plan::sweep::{TIGHT, noun, value_text};
+use crate::plan::sweep::TIGHT;
 use crate::stored_text::describe_storage;
-
-const UNFIT_FORMAT: &str = "The chosen format can NOT store these leases.";
 
 /// How bad the subject of a statement is, with the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Severity {
+pub(super) enum Severity {
     /// The cluster is unsafe, or does not work even without a failure.
     Broken,
     /// The cluster can stop working after a failure, or when it is older.
@@ -35,25 +35,25 @@ enum Severity {
     Normal,
 }
 
-struct Statement {
+pub(super) struct Statement {
     severity: Severity,
     /// Whole sentences, without line breaks.
     text: String,
 }
 
 impl Statement {
-    fn new(severity: Severity, text: impl Into<String>) -> Self {
+    pub(super) fn new(severity: Severity, text: impl Into<String>) -> Self {
         Self {
             severity,
             text: text.into(),
         }
     }
 
-    fn normal(text: impl Into<String>) -> Self {
+    pub(super) fn normal(text: impl Into<String>) -> Self {
         Self::new(Severity::Normal, text)
     }
 
-    fn risk(text: impl Into<String>) -> Self {
+    pub(super) fn risk(text: impl Into<String>) -> Self {
         Self::new(Severity::AtRisk, text)
     }
 
@@ -67,17 +67,8 @@ pub(crate) struct Statements(Vec<Statement>);
 
 impl Statements {
     /// Sorts the statements with the worst first, and keeps the order of those with the same
-    /// severity. Before that, it adds a warning if real Ignite nodes could read wrong holders from
-    /// a batch.
-    fn new(mut statements: Vec<Statement>, trial: &Trial) -> Self {
-        if let Some(restarts) = trial.restarts_until_misread() {
-            let text = misread_warning(trial).trim_end().replace('\n', " ");
-            statements.push(if restarts == 0 {
-                Statement::broken(text)
-            } else {
-                Statement::risk(text)
-            });
-        }
+    /// severity.
+    pub(super) fn sorted(mut statements: Vec<Statement>) -> Self {
         statements.sort_by_key(|statement| statement.severity);
         Self(statements)
     }
@@ -88,20 +79,17 @@ impl Statements {
             .map_or(Severity::Normal, |statement| statement.severity)
     }
 
-    /// A paragraph for each statement.
-    pub(crate) fn paragraphs(&self) -> Vec<String> {
-        self.0
-            .iter()
-            .map(|statement| paragraph(&statement.text))
-            .collect()
-    }
-
     /// Each statement begins on a new line.
     pub(crate) fn text(&self) -> String {
-        self.paragraphs().concat()
+        self.sentences().map(paragraph).collect()
     }
 
-    /// The statements that report a problem, for JSON.
+    /// The text of each statement. Those that report a problem come first.
+    pub(crate) fn sentences(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|statement| statement.text.as_str())
+    }
+
+    /// The statements that report a problem.
     pub(crate) fn problems(&self) -> Vec<&str> {
         self.0
             .iter()
@@ -114,15 +102,22 @@ impl Statements {
 /// The verdict on one cluster.
 pub(crate) fn of_report(report: &Report<'_>) -> Statements {
     let limits = limits(report);
-    let mut statements = Vec::from_iter(unsafe_drift(report.basis));
+    let problems = Problem::of_settings(report.trial);
+    let mut statements = Vec::new();
+    if problems.contains(&Problem::UnsafeDrift) {
+        statements.push(unsafe_drift());
+    }
     statements.push(renewals(report, has_broken(&limits)));
     statements.extend(node_crash(report));
     statements.extend(other_failures(report));
-    statements.extend(missing_standby(report.basis));
+    if problems.contains(&Problem::NoStandby) {
+        statements.push(missing_standby(report.basis));
+    }
     statements.extend(stored_bytes(report).map(Statement::normal));
     statements.extend(stored_by_real_cluster(report).map(Statement::normal));
     statements.extend(limits);
-    Statements::new(statements, report.trial)
+    statements.extend(misread(report.trial));
+    Statements::sorted(statements)
 }
 
 /// The line that precedes the verdicts of several models, and names those with the worst
@@ -146,7 +141,7 @@ pub(crate) fn of_models(reports: &[Report<'_>]) -> String {
     String::new()
 }
 
-fn has_broken(statements: &[Statement]) -> bool {
+pub(super) fn has_broken(statements: &[Statement]) -> bool {
     statements
         .iter()
         .any(|statement| statement.severity == Severity::Broken)
@@ -154,7 +149,7 @@ fn has_broken(statements: &[Statement]) -> bool {
 
 /// The start of the sentence that says that leases are renewed in time. The simulations ignore size
 /// limits, so the sentence is only hypothetical if an exceeded limit would stop the cluster.
-const fn renewed_in_time(is_stopped_by_limit: bool) -> &'static str {
+pub(super) const fn renewed_in_time(is_stopped_by_limit: bool) -> &'static str {
     if is_stopped_by_limit {
         "Apart from that, leases would be renewed in time"
     } else {
@@ -210,33 +205,47 @@ pub(crate) fn assumptions(basis: &Basis, names: &[&str]) -> Option<String> {
     })
 }
 
-fn unsafe_drift(basis: &Basis) -> Option<Statement> {
-    (basis.scenario.clocks.drift_ppm > MAX_DRIFT_PPM).then(|| {
-        Statement::broken(format!(
-            "These settings are UNSAFE: with a clock-drift above {MAX_DRIFT_PPM} ppm, two nodes \
-             can serve the same partition."
-        ))
-    })
+fn unsafe_drift() -> Statement {
+    Statement::broken(format!(
+        "These settings are UNSAFE: with a clock-drift above {MAX_DRIFT_PPM} ppm, two nodes can \
+         serve the same partition."
+    ))
+}
+
+/// A warning if real Ignite nodes could read wrong holders from a batch.
+fn misread(trial: &Trial) -> Option<Statement> {
+    let severity = match trial.restarts_until_misread()? {
+        0 => Severity::Broken,
+        _ => Severity::AtRisk,
+    };
+    let text = misread_warning(trial).trim_end().replace('\n', " ");
+    Some(Statement::new(severity, text))
 }
 
 fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
     let in_time = renewed_in_time(is_stopped_by_limit);
     let margin = &report.margin;
-    let scenario = &report.trial.scenario;
-    let has_late_ticks = ForecastRules::of(scenario.model).has_random_timers;
-    let tick = scenario.timings.tick;
     let spare = rounded(margin.max_stall);
+    let cause = margin.lapse_cause.unwrap_or(LapseCause::SlowRenewals);
+    let reason = describe_lapse_cause(cause);
     match margin.verdict {
-        Verdict::Lapses => Statement::broken(format!(
-            "Leases are NOT renewed in time. In a simulated hour without any failure, partitions \
-             were not served for {} of the time.",
-            percent(margin.unserved_percent)
+        Verdict::Lapses => {
+            let because = if cause == LapseCause::SlowRenewals {
+                String::new()
+            } else {
+                format!(", because {reason}")
+            };
+            Statement::broken(format!(
+                "Leases are NOT renewed in time{because}. In a simulated hour without any failure, \
+                 partitions were not served for {} of the time.",
+                percent(margin.unserved_percent)
+            ))
+        }
+        Verdict::MayLapse => Statement::risk(format!(
+            "Leases may NOT be renewed in time. No renewal was late in a simulated hour, but \
+             {reason}."
         )),
-        Verdict::MayLapse => Statement::risk(
-            "Leases may NOT be renewed in time. No renewal was late in a simulated hour, but the \
-             slowest writes and messages leave no time to spare.",
-        ),
-        Verdict::Tight if has_late_ticks && margin.max_stall < tick => Statement::risk(format!(
+        Verdict::Tight if margin.is_lost_to_late_tick(report.trial) => Statement::risk(format!(
             "A renewal has only {spare} to spare. That is not enough for a real cluster, in which \
              some renewals come one tick late."
         )),
@@ -251,7 +260,7 @@ fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
 fn node_crash(report: &Report<'_>) -> Vec<Statement> {
     let Some(cost) = report.failures.first() else {
         return vec![Statement::normal(
-            "Failures were not simulated, because slow renewals alone interrupt the service.",
+            "Failures were not simulated, because leases can lapse even without one.",
         )];
     };
     let event = "the busiest node crashes";
@@ -371,18 +380,15 @@ fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
     }
 }
 
-fn missing_standby(basis: &Basis) -> Option<Statement> {
-    let scenario = &basis.scenario;
-    if !scenario.world_rules().store_runs_on_nodes || scenario.can_replace_driver() {
-        return None;
-    }
-    let voters = scenario
+fn missing_standby(basis: &Basis) -> Statement {
+    let voters = basis
+        .scenario
         .known_voters()
         .map_or("a voter".to_owned(), |voters| voters.join(" or "));
-    Some(Statement::risk(format!(
+    Statement::risk(format!(
         "The driver has NO STANDBY, because the store has fewer than 3 voters. While {voters} is \
          down, no partition is served."
-    )))
+    ))
 }
 
 /// What the cluster stores in a day, now and at the end of the forecast.
@@ -422,7 +428,7 @@ fn stored_by_real_cluster(report: &Report<'_>) -> Option<String> {
     })
 }
 
-fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
+pub(super) fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
     if ForecastRules::of(trial.scenario.model).stores_size_records {
         let store = &trial.scenario.store;
         format!(
@@ -438,7 +444,9 @@ fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
 /// exceed later.
 fn limits(report: &Report<'_>) -> Vec<Statement> {
     let Some(cost) = report.storage.chosen() else {
-        return vec![Statement::broken(UNFIT_FORMAT)];
+        return vec![Statement::broken(
+            "The chosen format can NOT store these leases.",
+        )];
     };
     let crossings = cost.crossings();
     match crossings.first() {
@@ -461,7 +469,7 @@ fn limits(report: &Report<'_>) -> Vec<Statement> {
 
 /// How bad it is that a size limit is exceeded: `Broken` if it is exceeded already, and `AtRisk` if
 /// that happens later.
-fn severity_of(crossing: &Crossing) -> Severity {
+pub(super) fn severity_of(crossing: &Crossing) -> Severity {
     match (crossing.tables, crossing.after_days) {
         (None, None | Some(0.0)) => Severity::Broken,
         _ => Severity::AtRisk,
@@ -478,7 +486,7 @@ pub(crate) fn describe_exceeded(crossing: &Crossing) -> String {
 }
 
 /// The name of a limit, with its value.
-fn describe_limit(crossing: &Crossing) -> String {
+pub(super) fn describe_limit(crossing: &Crossing) -> String {
     let size = bytes(crossing.limit as f64);
     match crossing.kind {
         LimitKind::Request => format!("store's request limit of {size}"),
@@ -512,167 +520,8 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
     }
 }
 
-/// The opening statements of `plan --sweep`. `trial` is the cluster with its own settings, before
-/// the swept values replace them.
-pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Statements {
-    let limits = limits_of_sweep(cells);
-    let mut statements = Vec::from_iter(unsafe_drift(basis));
-    statements.push(count_verdicts(cells, has_broken(&limits)));
-    statements.extend(shortest_interval(sweep, cells).map(Statement::normal));
-    statements.extend(node_crashes(cells));
-    statements.extend(missing_standby(basis));
-    let sizes = cells.iter().filter_map(|cell| cell.bytes_per_day);
-    if let Some(mut amount) = range(sizes, |size| bytes(size as f64)) {
-        if cells
-            .iter()
-            .any(|cell| cell.verdict == Some(Verdict::Lapses))
-        {
-            amount += " or more";
-        }
-        statements.push(Statement::normal(stored_in_next_day(trial, &amount)));
-    }
-    statements.extend(limits);
-    Statements::new(statements, trial)
-}
-
-/// In how many cases of a sweep a limit is exceeded, now or later.
-fn limits_of_sweep(cells: &[Cell]) -> Vec<Statement> {
-    if cells.iter().any(|cell| cell.verdict.is_some())
-        && cells.iter().all(|cell| cell.bytes_per_day.is_none())
-    {
-        return vec![Statement::broken(UNFIT_FORMAT)];
-    }
-    let mut statements = Vec::new();
-    for (severity, exceeded) in [
-        (Severity::Broken, "ALREADY exceeded"),
-        (Severity::AtRisk, "EXCEEDED within a year"),
-    ] {
-        let crossings: Vec<_> = cells
-            .iter()
-            .flat_map(|cell| &cell.exceeded_limit)
-            .filter(|crossing| severity_of(crossing) == severity)
-            .collect();
-        if let Some(first) = crossings.first() {
-            let text = format!(
-                "In {}, a limit is {exceeded}, such as the {}.",
-                counted(crossings.len() as u64, "case"),
-                describe_limit(first)
-            );
-            statements.push(Statement::new(severity, text));
-        }
-    }
-    statements
-}
-
-/// How many cases of a sweep have each verdict.
-fn count_verdicts(cells: &[Cell], is_stopped_by_limit: bool) -> Statement {
-    let number = |verdict| cells.iter().filter(|cell| cell.verdict == verdict).count();
-    let tight = number(Some(Verdict::Tight));
-    let in_time = number(Some(Verdict::Safe)) + tight;
-    let total = cells.len();
-    let problems = [
-        (Some(Verdict::Lapses), "Leases are NOT renewed in time"),
-        (Some(Verdict::MayLapse), "Leases may NOT be renewed in time"),
-        (None, "The settings are invalid"),
-    ];
-    let mut sentences = Vec::new();
-    for (verdict, problem) in problems {
-        if let cases @ 1.. = number(verdict) {
-            sentences.push(format!("{problem} in {cases} of the {total} cases."));
-        }
-    }
-    let severity = if sentences.is_empty() {
-        Severity::Normal
-    } else {
-        Severity::AtRisk
-    };
-    if in_time > 0 {
-        let start = renewed_in_time(is_stopped_by_limit);
-        let mut text = format!("{start} in {in_time} of the {total} cases");
-        if tight > 0 {
-            text += &format!(", but that is tight in {tight}");
-        }
-        sentences.push(text + ".");
-    }
-    Statement::new(severity, sentences.join(" "))
-}
-
-/// Statements on the crash of the busiest node in a sweep. They cover only the combinations of
-/// settings in which leases are renewed in time.
-fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
-    let mut statements = Vec::new();
-    let outages = cells.iter().filter_map(|cell| cell.node_outage);
-    if let Some(time) = range(outages, rounded) {
-        statements.push(Statement::normal(format!(
-            "If the busiest node crashes, the longest outage lasts {time}."
-        )));
-    }
-    let without_failover = cells.iter().filter_map(|cell| cell.without_failover).max();
-    if let Some(partitions @ 1..) = without_failover {
-        statements.push(Statement::risk(format!(
-            "If the busiest node crashes, {} can't fail over to another node. The outages below \
-             leave them out.",
-            counted(partitions as u64, "partition")
-        )));
-    }
-    let endless = cells
-        .iter()
-        .filter(|cell| cell.is_in_time() && cell.node_outage.is_none())
-        .count();
-    if endless > 0 {
-        statements.push(Statement::risk(format!(
-            "In {}, the cluster does NOT recover by itself if the busiest node crashes.",
-            counted(endless as u64, "case")
-        )));
-    }
-    statements
-}
-
-/// The smallest and the largest value, or only one if both have the same text. `None` without
-/// values.
-fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String) -> Option<String> {
-    let min = text(values.clone().min()?);
-    let max = text(values.max()?);
-    Some(if min == max {
-        max
-    } else {
-        format!("{min} to {max}")
-    })
-}
-
-/// A sentence that names the shortest swept lease interval that is safe and within the limits at
-/// every value of the other swept setting. `None` if the lease interval is not swept.
-fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
-    if sweep.rows.setting != Setting::LeaseInterval {
-        return None;
-    }
-    let scope = sweep.columns.as_ref().map_or(String::new(), |axis| {
-        format!(" at every {} that was tried", noun(axis.setting))
-    });
-    let shortest = |is_good: fn(&Cell) -> bool| {
-        let mut rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
-        let (interval, _) = rows.find(|(_, row)| row.iter().all(is_good))?;
-        Some(*interval)
-    };
-    let within_limits = shortest(Cell::is_safe_within_limits);
-    let condition = if within_limits == shortest(|cell| cell.verdict == Some(Verdict::Safe)) {
-        ""
-    } else {
-        " and no exceeded limit"
-    };
-    Some(match within_limits {
-        Some(interval) => format!(
-            "Of these lease intervals, {} is the shortest with enough time to spare{condition}{scope}.",
-            value_text(interval)
-        ),
-        None => {
-            format!("None of these lease intervals has enough time to spare{condition}{scope}.")
-        }
-    })
-}
-
 /// A time for a sentence: `350 ms`, `6.7 s`.
-fn rounded(time: Duration) -> String {
+pub(super) fn rounded(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.millis())
     } else {

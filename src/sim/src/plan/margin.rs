@@ -11,10 +11,11 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::SimulationError;
 use crate::measure::RunMetrics;
+use crate::plan::rules::ForecastRules;
 use crate::plan::tolerances::lapses_without_fault;
 use crate::plan::trial::{HOUR, Trial};
 use crate::plan::writes::WriteRates;
@@ -60,6 +61,51 @@ impl Verdict {
     }
 }
 
+/// Why leases lapse, or may lapse, in a cluster without failures.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum LapseCause {
+    /// The margin is too small for the slowest write and the slowest messages.
+    SlowRenewals,
+    /// The margin is large enough, but messages take so long that running nodes count as down. No
+    /// lease lapses with a longer detection time.
+    ShortDetection,
+    /// The margin is large enough, and a longer detection time does not help. The network delay
+    /// has effects that the margin leaves out. For example, a node ignores the driver's time if
+    /// the round trip takes longer than half of the lease interval.
+    SlowNetwork,
+}
+
+impl LapseCause {
+    /// The name in JSON and CSV.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::SlowRenewals => "slow-renewals",
+            Self::ShortDetection => "short-detection",
+            Self::SlowNetwork => "slow-network",
+        }
+    }
+
+    /// Finds out why leases lapse although the margin is large enough, by repeating the simulations
+    /// with a long detection time.
+    fn despite_margin(trial: &Trial) -> Result<Self, SimulationError> {
+        let mut trial = trial.reduced();
+        let scenario = &mut trial.scenario;
+        let detection = &mut scenario.failures.detection;
+        *detection = scenario.timings.lease_interval.max(*detection);
+        if lapses_without_fault(&trial)? || has_lapse(&trial.simulate_hour()?) {
+            Ok(Self::SlowNetwork)
+        } else {
+            Ok(Self::ShortDetection)
+        }
+    }
+}
+
+impl Serialize for LapseCause {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.name())
+    }
+}
+
 /// The margin of the slowest renewal in a cluster without failures, and the figures that `plan`
 /// prints with it.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -67,6 +113,8 @@ pub struct Margin {
     /// Whether leases are renewed in time, judged from `left`, `delivery`, `has_lapsed` and
     /// `lapses_at_p99`.
     pub verdict: Verdict,
+    /// Why leases lapse or may lapse. `None` if they are renewed in time.
+    pub lapse_cause: Option<LapseCause>,
     /// The times that are subtracted from the lease interval to get the margin.
     #[serde(rename = "terms_us", serialize_with = "as_map")]
     pub terms: [(Term, Duration); 5],
@@ -82,7 +130,7 @@ pub struct Margin {
     #[serde(rename = "delivery_us", with = "as_micros")]
     pub delivery: Duration,
     /// For how long the driver or the store can stall at any moment without a lease lapsing. It is
-    /// the margin minus `delivery`, or zero if that is negative.
+    /// the margin minus `delivery`, or zero if leases can lapse even without a stall.
     #[serde(rename = "max_stall_us", with = "as_micros")]
     pub max_stall: Duration,
     /// Number of writes to the store in a day: renewals, and the heartbeats between them.
@@ -126,7 +174,7 @@ impl Margin {
         let delivery = network.max_delay + forwarding;
         let spare = left - delivery;
         let reserve = network.store_max() + network.max_delay + timings.tick;
-        let has_lapsed = hour.unserved.count() + hour.unserved_at_end > 0;
+        let has_lapsed = has_lapse(hour);
         let lapses_at_p99 = lapses_without_fault(trial)?;
         let verdict = if has_lapsed {
             Verdict::Lapses
@@ -137,23 +185,49 @@ impl Margin {
         } else {
             Verdict::Safe
         };
+        let lapse_cause = if verdict.is_in_time() {
+            None
+        } else if spare.is_positive() {
+            Some(LapseCause::despite_margin(trial)?)
+        } else {
+            Some(LapseCause::SlowRenewals)
+        };
         let rates = WriteRates::of_hour(trial, hour);
         let unserved = hour.unserved_per_group.mean_micros().unwrap_or(0.0);
         Ok(Self {
             verdict,
+            lapse_cause,
             terms,
             left,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
             delivery,
-            max_stall: spare.positive_part(),
+            max_stall: if verdict.is_in_time() {
+                spare.positive_part()
+            } else {
+                Duration::ZERO
+            },
             writes_per_day: (rates.batches + rates.heartbeats) as u64,
             has_lapsed,
             lapses_at_p99,
             unserved_percent: (100.0 * unserved / HOUR.as_micros() as f64).min(100.0),
         })
     }
+
+    /// Whether leases are renewed in time in a simulation, but not in a real cluster of this model,
+    /// in which some renewals come one tick late.
+    pub fn is_lost_to_late_tick(&self, trial: &Trial) -> bool {
+        let scenario = &trial.scenario;
+        self.verdict == Verdict::Tight
+            && ForecastRules::of(scenario.model).has_random_timers
+            && self.max_stall < scenario.timings.tick
+    }
 }
 
-fn as_map<S: serde::Serializer>(terms: &[(Term, Duration)], to: S) -> Result<S::Ok, S::Error> {
+/// Whether a partition was interrupted in a run without faults.
+fn has_lapse(run: &RunMetrics) -> bool {
+    run.unserved.count() + run.unserved_at_end > 0
+}
+
+fn as_map<S: Serializer>(terms: &[(Term, Duration)], to: S) -> Result<S::Ok, S::Error> {
     to.collect_map(terms.iter().map(|(term, time)| (term, time.micros())))
 }

@@ -16,6 +16,7 @@
 //! | [`batch_sizes`] | how large is a batch when its leases are older, or with more tables? |
 //! | [`volume`] | how many bytes are written between two times? |
 //! | [`storage`] | what does each format store, and when is a limit exceeded? |
+//! | [`problem`] | what is wrong with one combination of settings? |
 //! | [`sweep`] | how do these figures change with one or two settings? |
 //!
 //! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in
@@ -25,6 +26,7 @@ pub mod batch_sizes;
 pub mod experiment;
 pub mod failures;
 pub mod margin;
+pub mod problem;
 #[doc(hidden)]
 pub mod rules;
 pub mod storage;

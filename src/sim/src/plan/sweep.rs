@@ -14,7 +14,8 @@ use serde::Serialize;
 
 use crate::SimulationError;
 use crate::plan::failures::Failure;
-use crate::plan::margin::{Margin, Verdict};
+use crate::plan::margin::{LapseCause, Margin, Verdict};
+use crate::plan::problem::Problem;
 use crate::plan::storage::{Capacity, Crossing, StorageForecast};
 use crate::plan::trial::Trial;
 
@@ -192,8 +193,10 @@ impl FromStr for Axis {
 }
 
 /// Returns `steps` different numbers that grow from `from` to `to` by about a constant factor. They
-/// are multiples of `resolution`, so a narrow range can give fewer.
+/// are multiples of `resolution`, and a range with fewer multiples gives all of them.
 fn geometric_series(from: u64, to: u64, steps: u32, resolution: u64) -> Vec<u64> {
+    let multiples = (to - from) / resolution + 1;
+    let steps = u64::from(steps).min(multiples) as u32;
     let factor = to as f64 / from as f64;
     let mut numbers = Vec::new();
     for digits in 2..=to.ilog10() + 2 {
@@ -205,10 +208,16 @@ fn geometric_series(from: u64, to: u64, steps: u32, resolution: u64) -> Vec<u64>
             numbers.push(((exact / unit as f64).round() as u64 * unit).clamp(from, to));
         }
         numbers.push(to);
-        numbers.dedup();
-        if numbers.len() == steps as usize {
-            break;
+        if numbers.is_sorted_by(|a, b| a < b) {
+            return numbers;
         }
+    }
+    // The first steps are smaller than the resolution, so make them that large. The steps grow,
+    // which leaves enough room before `to`.
+    let mut lowest = from;
+    for number in &mut numbers {
+        *number = lowest.max(*number);
+        lowest = *number + resolution;
     }
     numbers
 }
@@ -333,6 +342,8 @@ pub struct Cell {
     pub exceeded_limit: Option<Crossing>,
     /// The message that explains why the settings are invalid. `None` if they are valid.
     pub error: Option<String>,
+    /// All problems of these settings, with the worst first. Empty if the settings are invalid.
+    pub problems: Vec<Problem>,
 }
 
 impl Cell {
@@ -351,25 +362,44 @@ impl Cell {
             verdict: Some(margin.verdict),
             margin: Some(margin.left),
             unserved_percent: Some(margin.unserved_percent),
+            problems: Problem::of_settings(trial),
             ..Self::default()
         };
+        cell.problems.extend(margin.lapse_cause.map(Problem::Lapse));
+        if margin.is_lost_to_late_tick(trial) {
+            cell.problems.push(Problem::LateTick);
+        }
         if let Some(cost) = storage.chosen() {
             cell.bytes_per_day = Some(cost.bytes_per_day);
             cell.exceeded_limit = cost
                 .crossings()
                 .into_iter()
                 .find(Crossing::is_within_forecast);
+        } else {
+            cell.problems.push(Problem::UnfitFormat);
+        }
+        if cell.exceeded_limit.is_some() {
+            cell.problems.push(Problem::ExceededLimit);
         }
         if margin.verdict.is_in_time() {
-            let crash = Failure::Nodes {
-                nodes: trial.busiest_node(),
-            };
-            let impacts = crash.worst_impacts(trial)?;
+            let nodes = trial.busiest_node();
+            let store = trial.whole_scenario().store_majority_without(&nodes);
+            let impacts = Failure::Nodes { nodes }.worst_impacts(trial)?;
+            cell.problems.extend(Problem::of_crash(impacts, store));
             cell.node_outage = (impacts.main.lost == 0).then_some(impacts.main.unserved);
             cell.without_failover =
                 Some(impacts.without_failover.map_or(0, |impact| impact.affected));
         }
+        cell.problems.sort();
         Ok(cell)
+    }
+
+    /// Why leases lapse or may lapse. `None` if they don't, or if the settings are invalid.
+    pub fn lapse_cause(&self) -> Option<LapseCause> {
+        self.problems.iter().find_map(|problem| match problem {
+            Problem::Lapse(cause) => Some(*cause),
+            _ => None,
+        })
     }
 
     /// Whether the settings are valid, and leases are [renewed in time](Verdict::is_in_time) with
@@ -378,18 +408,14 @@ impl Cell {
         self.verdict.is_some_and(Verdict::is_in_time)
     }
 
-    /// Whether the verdict is [`Safe`](Verdict::Safe), the format can store the leases, and no
-    /// limit is exceeded within the forecast.
-    pub fn is_safe_within_limits(&self) -> bool {
-        self.verdict == Some(Verdict::Safe)
-            && self.bytes_per_day.is_some()
-            && self.exceeded_limit.is_none()
-    }
-
-    /// Whether the settings may be recommended: they are [safe and within the
-    /// limits](Self::is_safe_within_limits), and the cluster recovers from the crash of a node.
+    /// Whether the settings may be recommended: the verdict is [`Safe`](Verdict::Safe), and no
+    /// problem is [disqualifying](Problem::is_disqualifying).
     pub fn is_suitable(&self) -> bool {
-        self.is_safe_within_limits() && self.node_outage.is_some()
+        self.verdict == Some(Verdict::Safe)
+            && !self
+                .problems
+                .iter()
+                .any(|problem| problem.is_disqualifying())
     }
 
     /// Creates a cell without figures, for values that are not valid settings. `error` says why.
@@ -443,12 +469,28 @@ mod tests {
             ),
             ("max-skew=500us..3ms", &[1_000, 2_000, 3_000]),
             ("nodes=1..4", &[1, 2, 3, 4]),
+            ("nodes=1..5:5", &[1, 2, 3, 4, 5]),
+            ("nodes=1..12:6", &[1, 2, 3, 4, 7, 12]),
             ("tables=1000..1003:4", &[1_000, 1_001, 1_002, 1_003]),
             ("tables=10..10000:3", &[10, 320, 10_000]),
         ] {
             let axis: Axis = text.parse().unwrap();
             let numbers: Vec<_> = axis.values.into_iter().map(Value::number).collect();
             assert_eq!(numbers, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn range_has_as_many_values_as_were_asked_for_and_fit() {
+        for from in (1..12).chain([95, 998]) {
+            for to in from + 1..from + 70 {
+                for steps in 2..=MAX_STEPS {
+                    let numbers = geometric_series(from, to, steps, 1);
+                    assert_eq!(numbers.len() as u64, u64::from(steps).min(to - from + 1));
+                    assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
+                    assert_eq!([numbers[0], numbers[numbers.len() - 1]], [from, to]);
+                }
+            }
         }
     }
 

@@ -21,7 +21,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_DRIFT_PPM};
 use leasehold_format::model::topology::Assignments;
 use leasehold_metadata::catalog::ignite::election_range;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
@@ -63,6 +63,9 @@ pub struct Trial {
     /// Whether the placement of the replicas was read from an existing cluster. Otherwise the
     /// forecast has assumed a placement, and the real cluster may have another.
     pub has_known_replicas: bool,
+    /// Whether the clocks of the real cluster drift by more than the protocol allows. The clocks
+    /// in `scenario` don't drift.
+    pub has_unsafe_drift: bool,
     /// How far the clocks of the nodes are ahead of the drivers' clocks. `None` if the user gave
     /// no value, so that the model's default applies.
     clock_skew: Option<Duration>,
@@ -82,6 +85,7 @@ impl Trial {
                 .initial_state
                 .as_ref()
                 .is_some_and(|state| !state.catalog.record().has_assumed_replicas),
+            has_unsafe_drift: scenario.clocks.drift_ppm > MAX_DRIFT_PPM,
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
                 availability_zones: scenario.availability_zones.clone(),

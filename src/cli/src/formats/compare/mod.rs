@@ -34,6 +34,7 @@ use clap::{Args, Command};
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList, all_codecs, compared_codecs};
 use leasehold_compare::overview::{COMPACT_V2_NOTE, Overview};
+use leasehold_compare::rounds::Rounds;
 use leasehold_compare::subject::Subject;
 use leasehold_compare::timing::MIN_ROUNDS;
 use leasehold_format::codec::Format;
@@ -420,8 +421,6 @@ impl Compare {
             }
         }
 
-        // Each output is made even if the other one fails.
-        let written = self.write_page(&results, differences.as_ref());
         let printed = if self.json {
             print_results(with_differences(results.json(), differences.as_ref()))
         } else if self.csv {
@@ -431,7 +430,10 @@ impl Compare {
         } else {
             print(&results.text(self.rounds))
         };
-        let warned = print_warnings(&results.rounds(), self.is_text());
+        let rounds = results.rounds();
+        let warned = print_warnings(&rounds, self.is_text());
+        // Each output is made even if the other one fails.
+        let written = self.write_page(&results, &rounds, differences.as_ref());
         finish(differences.as_ref(), written.and(printed).and(warned))
     }
 
@@ -492,15 +494,16 @@ impl Compare {
                 subject.gaps_text()
             ))
         };
-        // Each output is made even if the other one fails.
-        let written = self.write_page(&results, differences.as_ref());
         let warned = print_warnings(&rounds, self.is_text());
+        // Each output is made even if the other one fails.
+        let written = self.write_page(&results, &rounds, differences.as_ref());
         finish(differences.as_ref(), written.and(printed).and(warned))
     }
 
     fn write_page(
         &self,
         results: &Results,
+        rounds: &[Rounds],
         differences: Option<&Differences>,
     ) -> Result<(), CommandError> {
         let Some(file) = &self.html else {
@@ -508,7 +511,7 @@ impl Compare {
         };
         output_file::write(
             file,
-            page::to_html(results, differences).as_bytes(),
+            page::to_html(results, rounds, differences).as_bytes(),
             self.force,
         )
     }

@@ -2,14 +2,15 @@
 
 use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
+use leasehold_compare::rounds::Rounds;
 use leasehold_format::codec::Format;
 
 use crate::formats::compare::differences::Differences;
 use crate::formats::compare::results::{MeasuredBatch, Results};
 use crate::formats::compare::sweep::Point;
-use crate::formats::compare::times::{busy_warning, page_fault_warning};
+use crate::formats::compare::times::page_fault_warning;
 use crate::output::{bytes, rounded_time};
-use crate::page::{Page, table_row, x_tick, x_title, y_tick};
+use crate::page::{Banner, Page, table_row, x_tick, x_title, y_tick};
 
 const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
     own their names.";
@@ -52,8 +53,13 @@ fn size(batch: &Overview, name: &str) -> Option<f64> {
     Some(batch.times.get(name)?.bytes as f64)
 }
 
-/// The page of the results. With a baseline, the verdict and the changes come first.
-pub(super) fn to_html(results: &Results, differences: Option<&Differences>) -> String {
+/// The page of the results. With a baseline, the verdict and the changes come first. `rounds` has
+/// all measurements of the command, including those that only the terminal shows.
+pub(super) fn to_html(
+    results: &Results,
+    rounds: &[Rounds],
+    differences: Option<&Differences>,
+) -> String {
     let mut lines = match results.batches.as_slice() {
         [MeasuredBatch { overview, .. }] => {
             let mut lines = vec![format!("{}:", overview.description)];
@@ -78,12 +84,9 @@ pub(super) fn to_html(results: &Results, differences: Option<&Differences>) -> S
     {
         lines.push(LISTS_NOTE.to_owned());
     }
-    if let Some(warning) = page_fault_warning(&results.rounds()) {
-        lines.push(format!("Warning: {warning}"));
-    }
-    if let Some(warning) = busy_warning(&results.rounds()) {
-        lines.push(format!("Warning: {warning}"));
-    }
+    // A report in text has this warning on standard output, so the page can't take it from standard
+    // error like the others.
+    let warnings = Vec::from_iter(page_fault_warning(rounds).map(str::to_owned));
     let mut sections = differences.map(Differences::html).unwrap_or_default();
     for chart in CHARTS {
         let drawing = match results.batches.as_slice() {
@@ -105,7 +108,8 @@ pub(super) fn to_html(results: &Results, differences: Option<&Differences>) -> S
     let verdict = differences.and_then(Differences::verdict);
     let page = Page {
         title: "leasehold compare",
-        verdict: verdict.as_ref(),
+        banner: verdict.as_ref().map(Banner::of_gate),
+        warnings: &warnings,
         lines: &lines,
         style: include_str!("page.css"),
         sections: &sections,

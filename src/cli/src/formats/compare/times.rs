@@ -36,7 +36,7 @@ pub(super) fn describe_rounds(rounds: &[Rounds]) -> String {
 }
 
 /// The warning for the first measurement during which the machine was busy.
-pub(super) fn busy_warning(rounds: &[Rounds]) -> Option<String> {
+fn busy_warning(rounds: &[Rounds]) -> Option<String> {
     rounds.iter().find_map(|rounds| rounds.busy_warning())
 }
 

@@ -58,7 +58,8 @@ pub(super) fn to_html(report: &SizeReport, listed: usize, ages: Option<AssumedAg
     lines.extend(explain_marks(&format!("{} {sections}", lines.join(" "))));
     let page = Page {
         title: "leasehold sizes",
-        verdict: None,
+        banner: None,
+        warnings: &[],
         lines: &lines,
         style: include_str!("page.css"),
         sections: &sections,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::axis::Axis;
 use crate::output::bytes;
-use crate::page::{Page, table_row, y_tick};
+use crate::page::{Banner, Page, table_row, y_tick};
 use crate::query::sizes::baseline::Comparison;
 use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::spans::Figures;
@@ -47,7 +47,8 @@ pub(crate) fn to_html(comparison: &Comparison) -> String {
     }
     let page = Page {
         title: "leasehold sizes",
-        verdict: comparison.gate.as_ref(),
+        banner: comparison.gate.as_ref().map(Banner::of_gate),
+        warnings: &[],
         lines: &lines,
         style: include_str!("../page.css"),
         sections: &sections,
