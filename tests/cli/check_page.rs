@@ -7,6 +7,9 @@ use serde_json::{Value, json};
 use crate::support::browser::Browser;
 use crate::support::command::{leasehold, stdout_of};
 use crate::support::folders::folder;
+use crate::support::pages::{
+    assert_page_has_sentences, assert_page_has_warnings, open_page, read_page, visible_text,
+};
 
 /// One partition, whose holder crashes at some time.
 const CRASHES: &str = "check --tables 1 --partitions 1 --drivers 2 --for 2m --do restart-node+at+20s+every+30s \
@@ -196,7 +199,9 @@ fn page_begins_with_a_failed_expectation() {
     let (_, failure) = output.stderr.trim_end().split_once("error: ").unwrap();
     let browser = Browser::open();
     browser.visit(&format!("file://{}/page.html", folder.path().display()));
-    browser.wait("document.getElementById('verdict').innerText.includes('Longest outage')");
+    browser.wait(
+        "document.getElementById('verdict').innerText.includes('The longest outage of this seed')",
+    );
     for media in ["screen", "print"] {
         browser.emulate_dark_media(media);
         let text = browser.value("document.body.innerText");
@@ -241,4 +246,169 @@ fn printed_page_has_the_whole_violation_in_colour() {
         json!({"chart_fits": true, "has_dark_ink": true, "events_fit": true, "legend": "exact"});
     assert_eq!(printed, expected);
     assert_eq!(browser.errors(), Vec::<String>::new());
+}
+
+/// Checks a cluster with one expectation that is not met, and returns the data of its page.
+fn fail_expectation(folder: &Path, expectation: &str, flags: &str) -> Value {
+    let scenario = format!("tables = 2\nexpect = [{{ {expectation} }}]");
+    std::fs::write(folder.join("my.toml"), scenario).unwrap();
+    let command = format!("check my.toml {flags} --html page.html --force");
+    stdout_of(folder, 1, &command);
+    data_of(folder)
+}
+
+/// Whether the partition of the page is not served at some time within `from` and `to`.
+fn is_interrupted(data: &Value, from: u64, to: u64) -> bool {
+    let outages = bars(data, "group-outage");
+    outages
+        .iter()
+        .any(|bar| time(bar, "from") <= to && time(bar, "to") >= from)
+}
+
+#[test]
+fn page_has_the_moment_and_a_partition_of_each_kind_of_failure() {
+    let folder = folder();
+    for (expectation, fault) in [
+        ("measure = 'unserved', at_most = '1s'", "crash-node+node1"),
+        ("measure = 'unserved', at_most = '1s'", "crash-node+node2"),
+        ("measure = 'moves', at_most = 0", "crash-node+node3"),
+        ("measure = 'expiries', at_most = 0", "stall-store+for+8s"),
+        ("measure = 'margin', at_least = '1s'", "stall-store+for+8s"),
+    ] {
+        let flags = format!("--for 2m --do {fault}+at+40s --seeds 2");
+        let data = fail_expectation(folder.path(), expectation, &flags);
+        let failure = &data["failure"];
+        let (from, to) = (time(failure, "from"), time(failure, "to"));
+        assert!(
+            (40_000_000..50_000_000).contains(&from),
+            "{expectation}: {failure}"
+        );
+        assert!(
+            is_interrupted(&data, from - 1_000_000, to + 1_000_000),
+            "{expectation}"
+        );
+    }
+    let data = fail_expectation(
+        folder.path(),
+        "measure = 'bytes-per-day', at_most = 1",
+        "--for 1m",
+    );
+    assert!(data["failure"].is_null());
+}
+
+#[test]
+#[ignore = "slow"]
+fn page_of_a_long_run_keeps_an_early_failure() {
+    let folder = folder();
+    let flags = "--for 3h --all --do stall-store+for+30s+at+2m --do restart-node+at+5m+every+30s";
+    let data = fail_expectation(
+        folder.path(),
+        "measure = 'unserved', at_most = '20s'",
+        flags,
+    );
+    assert!(time(&data, "until") < 300_000_000);
+    assert!(is_interrupted(&data, 130_000_000, 140_000_000));
+    assert_eq!(data["chart"]["omitted_events"], 0);
+    assert!(read_page(folder.path()).contains("only a part of the run"));
+}
+
+#[test]
+fn page_has_the_findings_and_the_warnings_of_the_terminal() {
+    let folder = folder();
+    let scenario = "operation = [{ at = '1h', do = 'crash-node' }]";
+    std::fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    for (flags, finding) in [
+        (
+            "--detection 100ms --network-delay 1ms..150ms",
+            "detection is too short",
+        ),
+        (
+            "--do crash-node+node1+at+9s --do crash-node+node2+at+9s",
+            "without a majority",
+        ),
+        (
+            "--model ignite-3 --do crash-node+node1+at+9s --do crash-node+node2+at+9s",
+            "lost the majority of its voters",
+        ),
+    ] {
+        let command = format!("check my.toml --tables 1 --for 1m {flags} --html page.html --force");
+        let outcome = leasehold(folder.path(), &command).expect_code(1);
+        assert_page_has_warnings(folder.path(), &outcome, "this operation never happens");
+        assert!(read_page(folder.path()).contains(finding), "{flags}");
+        // The page has the first line as its title, and leaves out the hint for another moment.
+        let report = outcome.stdout_text().replace("NOT CHECKED: ", "");
+        let (_, answer) = report.split_once('\n').unwrap();
+        let (answer, _) = answer.split_once("\n\n").unwrap();
+        assert_page_has_sentences(
+            folder.path(),
+            answer.split("The same fault").next().unwrap(),
+        );
+    }
+}
+
+#[test]
+fn page_names_all_seeds_with_a_violation() {
+    let folder = folder();
+    let command = "check beyond-skew --seeds 1..3 --keep-going --shrink 0 --html page.html";
+    let report = stdout_of(folder.path(), 1, command);
+    assert!(report.contains("seed 2 violates"), "{report}");
+    assert!(
+        read_page(folder.path())
+            .contains("Also found</dt><dd class='sentence bad'>seed 2 violates")
+    );
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn page_opens_at_a_failed_expectation_and_marks_its_limit() {
+    let folder = folder();
+    let flags = "--for 20m --do crash-node+node2+at+100s";
+    let data = fail_expectation(folder.path(), "measure = 'unserved', at_most = '2s'", flags);
+    let browser = open_page(folder.path());
+    browser.wait("/^9\\d.* to 11\\d/.test(document.getElementById('range').textContent)");
+    let verdict = visible_text(&browser, "#verdict");
+    let place = format!("in {} from 100.000 s", data["group"].as_str().unwrap());
+    assert!(
+        verdict.contains(&place) && verdict.contains("at most 2.000 s"),
+        "{verdict}"
+    );
+    assert!(is_interrupted(&data, 101_000_000, 102_000_000));
+    assert!(visible_text(&browser, "#events").contains("crash-node node2"));
+    browser
+        .wait("document.getElementById('chart').ariaLabel.includes('102.000 s marks the limit')");
+    // The line of the limit is the only thing in the full red that spans the chart.
+    browser.wait(
+        "(() => {
+            const canvas = document.querySelector('canvas');
+            const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+            const red = data.filter((value, at) => at % 4 == 0 && value > 150 && data[at + 1] < 60);
+            return red.length > canvas.height / 2;
+        })()",
+    );
+    assert_eq!(browser.errors(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn scenario_on_the_page_replays_the_violation() {
+    for flags in ["", "--replay 1"] {
+        let (first, second) = (folder(), folder());
+        let report = stdout_of(
+            &first,
+            1,
+            &format!("check beyond-skew {flags} --html page.html"),
+        );
+        let browser = open_page(first.path());
+        let scenario = browser.value("document.getElementById('scenario').textContent");
+        let link = "document.querySelector('a[download]')";
+        assert_eq!(
+            browser.value(&format!("decodeURIComponent({link}.href.split(',')[1])")),
+            scenario
+        );
+        let file = second.path().join(visible_text(&browser, "a[download]"));
+        std::fs::write(file, scenario.as_str().unwrap()).unwrap();
+        let command = visible_text(&browser, "code");
+        let replayed = stdout_of(&second, 1, command.strip_prefix("leasehold ").unwrap());
+        assert_eq!(replayed.lines().next(), report.lines().next());
+    }
 }

@@ -21,6 +21,7 @@ use crate::expectations::{ExpectationResult, RunTotals, evaluate};
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
 use crate::simulation::{Simulation, SimulationError};
+use crate::worst_moments::WorstMoments;
 
 /// A function that creates an empty store. Each run calls it to get a store of its own.
 pub type StoreFactory = fn() -> Result<Arc<dyn CrashableStore>, StoreError>;
@@ -377,6 +378,7 @@ impl CampaignSummary {
                 .iter()
                 .find(|run| run.has_same_limit(result));
             result.worst_seed = worst.and_then(|run| run.worst_seed);
+            result.worst_moment = worst.and_then(|run| run.worst_moment);
         }
         results
     }
@@ -421,9 +423,11 @@ impl CampaignSummary {
         if self.seeds == 1 {
             self.measures.outages = result.measures.outages.clone();
             self.measures.recorded_outages = result.measures.recorded_outages.clone();
+            self.measures.worst_moments = result.measures.worst_moments;
         } else {
             self.measures.outages.clear();
             self.measures.recorded_outages.clear();
+            self.measures.worst_moments = WorstMoments::default();
         }
         let totals = RunTotals::of(&result.measures, result.elapsed);
         self.totals.insert(result.seed, totals);

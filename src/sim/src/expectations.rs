@@ -10,6 +10,7 @@ use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
 use crate::measure::{Distribution, RunMetrics};
+use crate::worst_moments::Moment;
 
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -36,6 +37,11 @@ pub struct ExpectationResult {
     /// The seed of the single run with the worst value for this limit, so that the user can replay
     /// it. If several runs are equally bad, it is the lowest of their seeds.
     pub worst_seed: Option<u64>,
+    /// The moment in the run of `worst_seed` that came closest to the limit, or went furthest
+    /// beyond it. For a limit on a number of events, it is the first of them. `None` if there is
+    /// no such moment, as for the bytes per day.
+    #[serde(skip)]
+    pub worst_moment: Option<Moment>,
 }
 
 impl ExpectationResult {
@@ -126,6 +132,7 @@ pub(crate) fn evaluate(
                 is_met: is_within && !is_inconclusive,
                 is_inconclusive,
                 worst_seed: None,
+                worst_moment: metrics.worst_moments.for_limit(measure, limit),
             });
         }
     }

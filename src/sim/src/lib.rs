@@ -17,6 +17,7 @@
 //! | `observer` | [`Observer`]: receives every event of a simulation |
 //! | [`check`] | checks the invariants |
 //! | [`measure`] | measures unavailability, renewals, writes and load |
+//! | [`worst_moments`] | finds when a run had its worst values |
 //! | [`outages`] | compares the outages that drivers record with what nodes served |
 //! | [`transcript`] | prints the events |
 //! | [`campaign`] | runs many seeds on several threads |
@@ -45,6 +46,7 @@ pub mod seed_chart;
 pub mod shrink;
 mod simulation;
 pub mod transcript;
+pub mod worst_moments;
 
 pub use crate::observer::Observer;
 pub use crate::simulation::{START_TIME, Simulation, SimulationError, first_renewal};

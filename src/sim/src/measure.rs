@@ -34,6 +34,7 @@ use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::MessageCounts;
 use crate::observer::Observer;
 use crate::outages::{LONG, OutageComparison, OutageScore};
+use crate::worst_moments::WorstMoments;
 
 /// The measured values of one run, or of many runs together.
 ///
@@ -157,6 +158,8 @@ pub struct RunMetrics {
     pub busiest_at_end: u64,
     /// Counts the messages on the simulated network between drivers, nodes and the store.
     pub traffic: MessageCounts,
+    /// When the run had its worst values. It is empty if the metrics combine several runs.
+    pub worst_moments: WorstMoments,
 }
 
 /// How the interruptions of a run have affected one table or distribution zone. For several runs,
@@ -174,8 +177,8 @@ pub struct ObjectOutage {
 }
 
 impl RunMetrics {
-    /// Adds the values of other runs, except for their lists of outages. The order of the additions
-    /// only matters for `first_refusal`.
+    /// Adds the values of other runs, except for their lists of outages and their worst moments.
+    /// The order of the additions only matters for `first_refusal`.
     pub fn add(&mut self, other: &Self) {
         self.unserved.add(&other.unserved);
         self.planned_moves.add(&other.planned_moves);
@@ -279,6 +282,7 @@ impl MetricsCollector {
     /// to the cluster's current time.
     pub fn finish(mut self, cluster: &Cluster) -> RunMetrics {
         self.finish_unserved(cluster);
+        self.metrics.worst_moments.look_for_lapse(cluster);
         self.count_missed_renewal(cluster, &watched_leases(cluster));
         self.load_window.finish(&mut self.metrics);
         self.metrics.unserved_requests = cluster.unserved_requests();
@@ -313,6 +317,12 @@ impl MetricsCollector {
             };
             if !is_routine {
                 self.metrics.open_outages += 1;
+                self.metrics.worst_moments.add_open_outage(group);
+            }
+            if unserved.was_served || duration > lease_interval {
+                self.metrics
+                    .worst_moments
+                    .add_interruption(cluster, group, duration);
             }
             if unserved.was_served {
                 self.record_unserved(group, duration).unserved_at_end += 1;
@@ -365,19 +375,31 @@ impl MetricsCollector {
         });
         if is_missed {
             self.metrics.missed_renewals += 1;
-            self.metrics.renewal_margins.record(Duration::ZERO);
+            self.record_margin(cluster, common.time(), Duration::ZERO);
         }
     }
 
-    fn count_holder_change(&mut self, LeaseChange { old, new }: &LeaseChange) {
+    /// Records the margin of a renewal that was stored at `time`, or that was missing at that time.
+    fn record_margin(&mut self, cluster: &Cluster, time: ClusterTime, margin: Duration) {
+        self.metrics.renewal_margins.record(margin);
+        self.metrics
+            .worst_moments
+            .add_renewal(cluster, time, margin);
+    }
+
+    fn count_holder_change(&mut self, cluster: &Cluster, LeaseChange { old, new }: &LeaseChange) {
         if let Some(old) = old.as_ref().filter(|old| old.accepted) {
             self.previous_holders
                 .insert(old.group, old.holder_name.clone());
         }
         if let Some(new) = new.as_ref().filter(|new| new.accepted)
             && let Some(previous) = self.previous_holders.remove(&new.group)
+            && previous != new.holder_name
         {
-            self.metrics.holder_changes += u64::from(previous != new.holder_name);
+            self.metrics.holder_changes += 1;
+            self.metrics
+                .worst_moments
+                .add_holder_change(cluster, new.group);
         }
     }
 
@@ -394,12 +416,12 @@ impl MetricsCollector {
         let left = replaced.map_or(Duration::ZERO, |replaced| replaced.time() - now);
         if !left.is_zero() {
             let margin = cluster.scenario().margin(left.into());
-            self.metrics.renewal_margins.record(margin.positive_part());
+            self.record_margin(cluster, now, margin.positive_part());
             self.metrics.close_renewals += u64::from(!margin.is_positive());
         }
         self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
-            self.count_holder_change(change);
+            self.count_holder_change(cluster, change);
             let Some(old) = change
                 .old
                 .as_ref()
@@ -453,6 +475,7 @@ fn lacks_group_majority(cluster: &Cluster) -> bool {
 
 impl Observer for MetricsCollector {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.metrics.worst_moments.look_for_lapse(cluster);
         if let Event::WatchSent { event, .. } = event
             && let Some(update) = &event.update
         {
@@ -535,6 +558,13 @@ impl Observer for MetricsCollector {
             }
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
+                    if start.was_served {
+                        self.metrics.worst_moments.add_interruption(
+                            cluster,
+                            start.group,
+                            start.unserved_for,
+                        );
+                    }
                     if start.last_server.is_some_and(|server| server.is_planned)
                         && start.unserved_for <= MAX_PLANNED_MOVE
                     {

@@ -56,13 +56,10 @@ pub(crate) fn describe_worst_seeds(
     text
 }
 
-/// The worst seed of the first expectation that has failed, or else of the first one that the runs
-/// have left open.
-pub(crate) fn first_failed_seed(results: &[ExpectationResult]) -> Option<u64> {
+/// The first expectation that has failed, or else the first one that the runs have left open.
+pub(crate) fn first_unmet(results: &[ExpectationResult]) -> Option<&ExpectationResult> {
     let failed = results.iter().find(|result| result.is_failed());
-    failed
-        .or_else(|| results.iter().find(|result| !result.is_met))?
-        .worst_seed
+    failed.or_else(|| results.iter().find(|result| !result.is_met))
 }
 
 /// The measured value and the limit of an expectation, as a sentence without a full stop.
@@ -117,7 +114,7 @@ fn name(result: &ExpectationResult) -> String {
     }
 }
 
-fn limit(result: &ExpectationResult) -> String {
+pub(crate) fn limit(result: &ExpectationResult) -> String {
     match result.limit {
         Limit::AtLeast(min) => format!("at least {}", quantity(min, result.unit)),
         Limit::AtMost(max) => format!("at most {}", quantity(max, result.unit)),

@@ -6,6 +6,7 @@
 //! progress and the results.
 
 mod expectations;
+mod failure;
 mod metrics;
 mod outages;
 mod page;
@@ -42,6 +43,7 @@ use crate::args::operations::{
 use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
+use crate::check::failure::Failure;
 use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
 use crate::check::report::{CampaignInfo, ViolationReport};
@@ -50,6 +52,9 @@ use crate::check::verdict::{Demands, Verdict, has_random_faults, store_majority}
 use crate::output::{self, CommandError, print_message, warn};
 use crate::signals::EndSignal;
 use crate::{live, output_file, scenarios};
+
+/// If a run is too long for its page, the page shows this much before and after a failure.
+const TIME_AROUND_FAILURE: Duration = Duration::from_secs(60);
 
 /// Check under simulated faults that no lease is lost or held twice
 ///
@@ -134,8 +139,8 @@ pub(crate) struct Check {
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page
-    /// shows the leases of this partition [default for the page: the partition of the violation,
-    /// or else the first partition]
+    /// shows the leases of this partition [default for the page: the partition of the violation or
+    /// of the failed expectation, or else the one with the longest outage]
     #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "view")]
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
@@ -341,12 +346,13 @@ impl Check {
             .map(|result| self.investigate(scenario, result, &interrupt.is_set))
             .collect();
         let printed = self.print(basis, &info, &summary, &violations);
-        let first = violations.first();
-        let seed = first
+        let unmet = expectations::first_unmet(&info.verdict.expectations);
+        let seed = violations
+            .first()
             .map(|report| report.result.seed)
-            .or(expectations::first_failed_seed(&info.verdict.expectations))
+            .or_else(|| unmet?.worst_seed)
             .or(only_seed);
-        self.write_page(scenario, seed, &info, first, &interrupt)?;
+        self.write_page(basis, seed, &info, &summary, &violations, &interrupt)?;
         exit_result(&info, &interrupt, &violations).and(printed)
     }
 
@@ -516,7 +522,14 @@ impl Check {
         } else {
             self.print(basis, &info, &summary, violation.as_slice())
         };
-        self.write_page(scenario, Some(seed), &info, violation.as_ref(), &interrupt)?;
+        self.write_page(
+            basis,
+            Some(seed),
+            &info,
+            &summary,
+            violation.as_slice(),
+            &interrupt,
+        )?;
         exit_result(&info, &interrupt, violation.as_slice()).and(printed)
     }
 
@@ -553,10 +566,11 @@ impl Check {
     /// report.
     fn write_page(
         &self,
-        scenario: &Scenario,
+        basis: &Basis,
         seed: Option<u64>,
         info: &CampaignInfo<'_>,
-        report: Option<&ViolationReport>,
+        summary: &CampaignSummary,
+        violations: &[ViolationReport],
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
         let Some(file) = &self.html else {
@@ -569,24 +583,46 @@ impl Check {
             );
             return Ok(());
         };
-        let drawn = scenario.for_seed(seed);
+        let report = violations.first();
+        let failure = Failure::of(&info.verdict.expectations);
+        let drawn = basis.scenario.for_seed(seed);
         let mut filter = self.filter(&drawn)?;
+        let affected = match report {
+            Some(report) => report.violation().and_then(|violation| violation.group),
+            None => expectations::first_unmet(&info.verdict.expectations)
+                .and_then(|result| result.worst_moment?.group)
+                .or(summary.measures.worst_moments.most_affected_group()),
+        };
         filter.group = filter
             .group
-            .or_else(|| report?.violation()?.group)
+            .or(affected)
             .or_else(|| drawn.catalog().groups().next());
         let shrunk = report.and_then(|report| report.shrunk.as_ref());
         let scenario = shrunk.map_or(&drawn, |shrunk| &shrunk.scenario);
         if interrupt.signal().is_none() {
             print_message(&format!("running seed {seed} again to draw it"));
         }
-        let Some(chart) = SeedChart::record(
-            scenario,
-            self.store.factory(),
-            filter.clone(),
-            &interrupt.is_set,
-        )?
-        else {
+        let record = |filter: &Filter| {
+            SeedChart::record(
+                scenario,
+                self.store.factory(),
+                filter.clone(),
+                &interrupt.is_set,
+            )
+        };
+        let mut chart = record(&filter)?;
+        // The chart of a long run leaves out early bars and events, which can be those of the
+        // failure. See the test `page_of_a_long_run_keeps_an_early_failure`.
+        if let Some(Failure { moment, .. }) = failure
+            && chart.as_ref().is_some_and(|chart| !chart.is_complete())
+            && self.from.is_none()
+            && self.until.is_none()
+        {
+            filter.from = moment.from.saturating_sub(TIME_AROUND_FAILURE);
+            filter.until = Some(moment.to.saturating_add(TIME_AROUND_FAILURE));
+            chart = record(&filter)?;
+        }
+        let Some(chart) = chart else {
             warn("no page is written, because the run was interrupted".to_owned());
             return Ok(());
         };
@@ -605,7 +641,10 @@ impl Check {
             scenario,
             filter: &filter,
             chart: &chart,
-            report,
+            violations,
+            failure,
+            summary,
+            notes: basis.notes(SIMULATED).collect(),
         };
         output_file::write(file, page.to_html().as_bytes(), self.force)?;
         print_message(&format!("wrote {}", file.display()));

@@ -10,6 +10,8 @@ const LINE = 19;
 const MAX_LINES = 6;
 const MAX_PROCESSES = 40;
 const MAX_LISTED_EVENTS = 200;
+/** The list of events is scrolled so that this many lines are visible before a failure. */
+const LINES_BEFORE_FAILURE = 4;
 /** A shorter drag is a click. */
 const MIN_DRAG = 8;
 /** Deadlines are converted between clocks, so guards that overlap by less than this do not count. */
@@ -21,6 +23,7 @@ const PRINT_WIDTH = 760;
 const element = (id) => document.getElementById(id);
 const data = JSON.parse(element('data').textContent);
 const { bars, end } = data.chart;
+const { failure } = data;
 const events = data.chart.events.map((line) => ({ line, at: Math.round(parseFloat(line) * SECOND), process: line.split(/ {2,}/)[1] }));
 const barsOf = (...kinds) => bars.filter((bar) => kinds.includes(bar.kind));
 const ofProcess = (items, name) => items.filter((item) => item.process === name);
@@ -58,7 +61,8 @@ function chooseProcesses() {
 
 /** The lanes from top to bottom. One with a `title` begins a part of the chart. */
 function makeLanes() {
-  const lanes = [];
+  // The first title gives the label of a failure a line of its own.
+  const lanes = failure ? [{ title: 'Failure' }] : [];
   if (data.group) {
     lanes.push(
       { title: `Partition ${data.group}` },
@@ -119,6 +123,14 @@ function violationRange() {
   return { from: Math.min(start, operation?.from ?? start) - data.lease_interval / 2, to: whole.to };
 }
 
+/** The time of a failed expectation, with the last operation before it. */
+function failureRange() {
+  const operation = barsOf('operation').findLast((bar) => bar.from <= failure.from && bar.from >= failure.from - 3 * data.lease_interval);
+  const from = Math.min(operation?.from ?? failure.from, failure.from);
+  const margin = Math.max((failure.to - from) / 3, data.lease_interval);
+  return { from: from - margin, to: failure.to + margin };
+}
+
 function outageRange(outage) {
   const to = Math.max(outage.to, outage.budget ?? 0);
   const margin = (to - outage.from) / 3;
@@ -134,10 +146,10 @@ function show({ from, to }) {
   listEvents();
 }
 
-/** Multiplies the length of the range. It stays around the selected event or the violation, if one of these is in view. */
+/** Multiplies the length of the range. It stays around the selected event, the violation or the failure, if one of these is in view. */
 function zoom(requested) {
   const factor = Math.max(requested, MIN_RANGE / (view.to - view.from));
-  const anchor = selected?.at ?? (data.is_violated ? end : null);
+  const anchor = selected?.at ?? (data.is_violated ? end : failure?.limit ?? null);
   const centre = anchor !== null && anchor >= view.from && anchor <= view.to ? anchor : (view.from + view.to) / 2;
   show({ from: centre - (centre - view.from) * factor, to: centre + (view.to - centre) * factor });
 }
@@ -301,6 +313,22 @@ function drawViolation(ctx, height) {
   write(ctx, text ?? texts[1], text ? x + 5 : x - 5, 14, { ink: 'bad', weight: 600, align: text ? 'left' : 'right' });
 }
 
+/** Marks the limit of a failed expectation, and the time by which an outage has exceeded it. */
+function drawFailure(ctx, height) {
+  if (!failure) return;
+  const x = xOf(failure.limit);
+  if (failure.to > failure.limit) {
+    for (const lane of lanes.filter((lane) => lane.hasBudgets)) {
+      const boxes = lane.boxes.filter(({ bar }) => bar.from <= failure.limit && bar.to >= failure.to);
+      for (const box of boxes) fill(ctx, 'bad-pale', x, box.top, xOf(failure.to), box.top + BAR);
+    }
+  }
+  if (x < 0 || x > width) return;
+  fill(ctx, 'bad', x - 0.75, 22, x + 0.75, height);
+  const length = Math.min(1.15 * textWidth(failure.label), width);
+  write(ctx, failure.label, Math.min(x, width - length), 14, { ink: 'bad', weight: 600, maxWidth: length });
+}
+
 function draw({ ctx, bbox }) {
   const height = bbox.height / uPlot.pxRatio;
   const rows = lanes.filter((lane) => !lane.title);
@@ -320,6 +348,7 @@ function draw({ ctx, bbox }) {
   for (const lane of rows) for (const box of lane.boxes) drawBar(ctx, lane, box);
   drawOverlaps(ctx);
   drawViolation(ctx, height);
+  drawFailure(ctx, height);
   if (selected) fill(ctx, 'accent', xOf(selected.at) - 0.5, 0, xOf(selected.at) + 0.5, height);
   for (const lane of rows) {
     for (const box of lane.boxes) drawLabel(ctx, box);
@@ -416,8 +445,12 @@ function handlePointer(over) {
 
 function listEvents() {
   const all = eventsInView(events);
-  const listed = all.slice(-MAX_LISTED_EVENTS);
-  const which = listed.length < all.length ? `The last ${listed.length} of ${all.length.toLocaleString('en')} lines` : 'The lines';
+  // The list has the lines around a failure that is in view, and otherwise the last ones.
+  const atFailure = failure && isInView(failure) ? all.findIndex((event) => event.at >= failure.from) : -1;
+  const last = Math.max(0, all.length - MAX_LISTED_EVENTS);
+  const first = atFailure < 0 ? last : Math.max(0, Math.min(atFailure - MAX_LISTED_EVENTS / 4, last));
+  const listed = all.slice(first, first + MAX_LISTED_EVENTS);
+  const which = listed.length < all.length ? `${first < last ? 'Only' : 'The last'} ${listed.length} of ${all.length.toLocaleString('en')} lines` : 'The lines';
   const about = data.group ? ` Lines about partitions other than ${data.group} are left out.` : '';
   element('event-count').textContent = `${which} of the transcript for the visible time are listed here.${about}`;
   const buttons = listed.map((event) => {
@@ -432,14 +465,26 @@ function listEvents() {
   });
   element('events').replaceChildren(...buttons);
   element('events').scrollTop = data.is_violated ? element('events').scrollHeight : 0;
+  if (atFailure >= 0) {
+    const above = buttons[Math.max(0, atFailure - first - LINES_BEFORE_FAILURE)];
+    element('events').scrollTop = above.offsetTop - buttons[0].offsetTop;
+  }
 }
 
-/** Sets the button that shows the violation, or else the longest outage. Says how many outages a clean run has had. */
+/** Sets the button that shows the violation, the failure, or else the longest outage, which it also describes. */
 function offerFocus() {
   const button = element('focus');
   if (data.is_violated) {
     button.textContent = 'Violation';
     button.onclick = () => show(violationRange());
+    return;
+  }
+  if (failure) {
+    button.textContent = 'Failure';
+    button.onclick = () => show(failureRange());
+    element('failure-legend').hidden = false;
+    element('violation-legend').hidden = true;
+    element('chart').ariaLabel += ` A red line at ${timeText(failure.limit)} marks the ${failure.label}.`;
     return;
   }
   const outages = barsOf('outage').filter((bar) => bar.text.endsWith('interrupted'));
@@ -478,7 +523,9 @@ handlePointer(plot.over);
 for (const { guards, from, to } of overlaps) {
   element('chart').ariaLabel += ` ${guards[0].process} and ${guards[1].process} both serve from ${timeText(from)} to ${timeText(to)}.`;
 }
-show(data.is_violated && whole.to >= end ? violationRange() : whole);
+if (data.is_violated && whole.to >= end) show(violationRange());
+else if (failure && isInView(failure)) show(failureRange());
+else show(whole);
 new ResizeObserver(() => requestAnimationFrame(redraw)).observe(element('toolbar'));
 addEventListener('beforeprint', () => setPrinting(true));
 addEventListener('afterprint', () => setPrinting(false));

@@ -1,19 +1,23 @@
 //! The page of `check --html`: one seed on a time axis. `page.js` draws the chart.
 
 use std::fmt::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_daemon::server::dashboard;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::Scenario;
+use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use crate::check::expectations;
-use crate::check::report::{CampaignInfo, ViolationReport, violation_title};
+use crate::check::failure::Failure;
+use crate::check::report::{self, CampaignInfo, ViolationReport, violation_title};
 use crate::output::{count, counted};
 use crate::page::{Page, escape};
 
@@ -24,12 +28,22 @@ pub(crate) struct SeedPage<'a> {
     pub scenario: &'a Scenario,
     pub filter: &'a Filter,
     pub chart: &'a SeedChart,
-    pub report: Option<&'a ViolationReport>,
+    /// All violations that the command has found. The chart shows the first.
+    pub violations: &'a [ViolationReport],
+    pub failure: Option<Failure<'a>>,
+    /// The results of all seeds.
+    pub summary: &'a CampaignSummary,
+    /// The assumptions of the simulation that are not settings.
+    pub notes: Vec<String>,
 }
 
 impl SeedPage<'_> {
+    fn report(&self) -> Option<&ViolationReport> {
+        self.violations.first()
+    }
+
     pub(crate) fn to_html(&self) -> String {
-        let violation = self.report.and_then(ViolationReport::violation);
+        let violation = self.report().and_then(ViolationReport::violation);
         let run = format!("{}, seed {}", self.info.scenario, self.scenario.seed);
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
@@ -47,6 +61,7 @@ impl SeedPage<'_> {
             "from": self.filter.from.micros(),
             "until": self.filter.until.map(Duration::micros),
             "is_violated": violation.is_some(),
+            "failure": self.failure.map(Failure::to_json),
             "lease_interval": self.scenario.timings.lease_interval.micros(),
             "max_skew": self.scenario.timings.max_skew.micros(),
         });
@@ -56,6 +71,7 @@ impl SeedPage<'_> {
             include_str!("page.html"),
             verdict = self.verdict(),
             omissions = self.omissions(),
+            scenario = self.scenario_section(),
             // The JSON is placed in a `<script>` element, which a name that contains `</script>`
             // would otherwise end.
             data = data.to_string().replace('<', "\\u003c"),
@@ -77,7 +93,7 @@ impl SeedPage<'_> {
     fn describe_run(&self) -> String {
         let scenario = self.scenario;
         let partitions = scenario.objects().into_values().map(u64::from).sum();
-        let is_shortened = self.report.is_some_and(|report| report.shrunk.is_some());
+        let is_shortened = self.report().is_some_and(|report| report.shrunk.is_some());
         format!(
             "This is seed {} of {} in the model {}{}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
             scenario.seed,
@@ -107,7 +123,7 @@ impl SeedPage<'_> {
                 escape(text)
             );
         };
-        if let Some(report) = self.report
+        if let Some(report) = self.report()
             && let Some(violation) = report.violation()
         {
             add(
@@ -134,6 +150,17 @@ impl SeedPage<'_> {
                     &format!("{}.", broken.join("; ")),
                 );
             }
+            for other in self.violations.iter().skip(1) {
+                let text = report::describe_failed_seed(&other.result);
+                add("sentence bad", "Also found", &format!("{text}."));
+            }
+            if let Some(Err(why)) = &report.scenario_file {
+                add(
+                    "bad",
+                    "Warning",
+                    &format!("The schedule can't be written: {why}"),
+                );
+            }
         } else {
             let results = &self.info.verdict.expectations;
             for result in results.iter().filter(|result| result.is_failed()) {
@@ -146,9 +173,22 @@ impl SeedPage<'_> {
                 let term = if result.is_met { "Met" } else { "Not shown" };
                 add("", term, &self.describe_expectation(result));
             }
+            if let Some(failure) = &self.failure {
+                add("", "Where", &failure.describe());
+            }
+            for finding in report::findings(self.info, self.summary) {
+                if finding.is_warning {
+                    add("bad", "Warning", &finding.text);
+                } else {
+                    add("", "Result", &finding.text);
+                }
+            }
         }
         add("run", "Run", &self.describe_run());
-        let command = match self.report {
+        for note in &self.notes {
+            add("run", "Note", note);
+        }
+        let command = match self.report() {
             Some(report) => report.replay_command(self.info),
             None => self.info.replay_command(self.scenario.seed),
         };
@@ -167,6 +207,36 @@ impl SeedPage<'_> {
             }
             None => format!("{text}."),
         }
+    }
+
+    /// The section with the scenario that replays the violation, so that a reader needs no other
+    /// file. Empty without a violation.
+    fn scenario_section(&self) -> String {
+        let Some(report) = self.report() else {
+            return String::new();
+        };
+        let body = match report::violation_scenario(self.scenario, &report.result) {
+            Ok(text) => {
+                // The name is safe in an attribute, because it consists of an invariant and
+                // numbers.
+                let file = match &report.scenario_file {
+                    Some(Ok(file)) => file.clone(),
+                    _ => PathBuf::from(report::violation_file_stem(&report.result) + ".toml"),
+                };
+                format!(
+                    "<p>To replay the violation, save this scenario as \
+                     <a download='{name}' href='data:text/plain;charset=utf-8,{encoded}'>{name}</a>, \
+                     and run <code class='command'>{command}</code></p>\n\
+                     <pre id='scenario'>{text}</pre>",
+                    name = file.display(),
+                    encoded = utf8_percent_encode(&text, NON_ALPHANUMERIC),
+                    command = escape(&self.info.file_command(&file, report.result.seed)),
+                    text = escape(&text),
+                )
+            }
+            Err(why) => format!("<p>The scenario can't be shown: {}</p>", escape(&why)),
+        };
+        format!("<section>\n<h2>Scenario</h2>\n{body}\n</section>\n")
     }
 
     /// Says what the chart leaves out. Empty if it is complete.
@@ -188,6 +258,14 @@ impl SeedPage<'_> {
                     .next_multiple_of(Duration::from_secs(1))
                     .as_secs()
             );
+        }
+        if self
+            .filter
+            .until
+            .is_some_and(|until| until < self.chart.end)
+            || !self.filter.from.is_zero()
+        {
+            text.push_str("The page shows only a part of the run. ");
         }
         if !text.is_empty() {
             text.push_str("To see all details of a part of the run, add --from and --until.");

@@ -160,12 +160,7 @@ impl ViolationReport {
     pub(crate) fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
         let seed = self.result.seed;
         let mut command = match &self.scenario_file {
-            Some(Ok(file)) => format!(
-                "leasehold check {}{}{} --replay {seed} --trace",
-                file.display(),
-                info.data_flags,
-                info.store_flag
-            ),
+            Some(Ok(file)) => info.file_command(file, seed) + " --trace",
             // The shortened scenario could not be saved, so replay the original seed. `--group` and
             // `--from` are left out, because they would describe the shortened run.
             Some(Err(_)) => return info.replay_command(seed),
@@ -189,6 +184,16 @@ impl CampaignInfo<'_> {
     /// The command that prints all events of a seed.
     pub(crate) fn replay_command(&self, seed: u64) -> String {
         self.seed_command(seed) + " --trace"
+    }
+
+    /// The command that prints the report of a seed that was saved as a scenario file.
+    pub(crate) fn file_command(&self, file: &Path, seed: u64) -> String {
+        format!(
+            "leasehold check {}{}{} --replay {seed}",
+            file.display(),
+            self.data_flags,
+            self.store_flag
+        )
     }
 
     /// The command that prints the report of one seed.
@@ -367,33 +372,14 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis:
 fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&describe_result(info, summary));
     text.push_str(&info.verdict.describe_unchecked());
-    for (omission, seeds) in omissions(info, summary) {
-        text.push_str(&paragraph(&format!(
-            "In {}, the checker could not check {}.",
-            counted(seeds, "seed"),
-            omission.description()
-        )));
-    }
+    text.extend(
+        findings(info, summary)
+            .into_iter()
+            .map(|finding| finding.text),
+    );
     if summary.seeds == 0 {
         return text;
     }
-    let measures = &summary.measures;
-    text.push_str(&metrics::describe_outages(measures));
-    if let Some(catalog) = &info.catalog {
-        text.push_str(&metrics::describe_by_replicas(measures, catalog));
-    }
-    if info.has_random_schedule {
-        text.push_str(&describe_required_service(summary));
-    } else {
-        text.push_str(&metrics::describe_surprises(measures));
-    }
-    if let Some(node) = &info.first_driver_host {
-        text.push_str(&paragraph(&format!(
-            "The driver is assumed to start on {node}, and to fail with that node."
-        )));
-    }
-    text.push_str(&describe_store_majority(info));
-    text.push_str(&describe_misread_batches(summary));
     if !info.has_random_schedule && has_few_outages(summary) {
         text.push_str(if info.show_objects {
             PLAN_HINT
@@ -411,6 +397,56 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
         }
     }
     text
+}
+
+/// A part of the answer that follows the verdict. The terminal and the page show all of them.
+pub(crate) struct Finding {
+    /// Whether it reports a problem, or something that was not checked.
+    pub is_warning: bool,
+    /// Sentences in lines for a terminal, with a line break at the end.
+    pub text: String,
+}
+
+/// The outages of runs without a violation, and what limits the meaning of their result.
+pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Vec<Finding> {
+    if summary.seeds == 0 {
+        return Vec::new();
+    }
+    let warning = |text| Finding {
+        is_warning: true,
+        text,
+    };
+    let note = |text| Finding {
+        is_warning: false,
+        text,
+    };
+    let mut findings = Vec::new();
+    for (omission, seeds) in omissions(info, summary) {
+        findings.push(warning(paragraph(&format!(
+            "In {}, the checker could not check {}.",
+            counted(seeds, "seed"),
+            omission.description()
+        ))));
+    }
+    let measures = &summary.measures;
+    findings.push(note(metrics::describe_outages(measures)));
+    if let Some(catalog) = &info.catalog {
+        findings.push(note(metrics::describe_by_replicas(measures, catalog)));
+    }
+    if info.has_random_schedule {
+        findings.push(note(describe_required_service(summary)));
+    } else {
+        findings.push(warning(metrics::describe_surprises(measures)));
+    }
+    if let Some(node) = &info.first_driver_host {
+        findings.push(note(paragraph(&format!(
+            "The driver is assumed to start on {node}, and to fail with that node."
+        ))));
+    }
+    findings.push(warning(describe_store_majority(info)));
+    findings.push(warning(describe_misread_batches(summary)));
+    findings.retain(|finding| !finding.text.is_empty());
+    findings
 }
 
 /// What `--all` adds. Each part begins with an empty line.
@@ -668,16 +704,27 @@ pub(crate) fn save_scenario(
     output_file::write(file, text.as_bytes(), force)
 }
 
-/// Writes the schedule of a violation as a scenario file in the current directory. Existing files
-/// are kept: the new file gets a number.
-pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<PathBuf, String> {
-    let seed = result.seed;
-    let invariant = invariant_name(result);
+/// The text of the scenario file that replays a violation.
+pub(crate) fn violation_scenario(
+    scenario: &Scenario,
+    result: &RunResult,
+) -> Result<String, String> {
     let mut scenario = scenario.clone();
     scenario.expectations.clear();
     scenario.description = describe_failed_seed(result);
-    let text = scenario.to_toml().map_err(|error| error.to_string())?;
-    let name = format!("violation-{invariant}-{seed}");
+    scenario.to_toml().map_err(|error| error.to_string())
+}
+
+/// The name of the scenario file that replays a violation, without its extension.
+pub(crate) fn violation_file_stem(result: &RunResult) -> String {
+    format!("violation-{}-{}", invariant_name(result), result.seed)
+}
+
+/// Writes the schedule of a violation as a scenario file in the current directory. Existing files
+/// are kept: the new file gets a number.
+pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<PathBuf, String> {
+    let text = violation_scenario(scenario, result)?;
+    let name = violation_file_stem(result);
     let numbered = (2..1000).map(|number| format!("{name}.{number}.toml"));
     for file in [format!("{name}.toml")].into_iter().chain(numbered) {
         let path = PathBuf::from(&file);

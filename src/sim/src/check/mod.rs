@@ -131,7 +131,7 @@ impl Omission {
     pub fn description(self) -> &'static str {
         match self {
             Self::SlowSettings => {
-                "availability, because store-latency, network-delay and clock-skew leave too little time for renewals"
+                "availability, because lease-interval or detection is too short for store-latency, network-delay and clock-skew"
             }
             Self::NoDriver => {
                 "availability at the end, because each driver is down, is cut off, or has a wrong clock"

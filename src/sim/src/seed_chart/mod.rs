@@ -52,6 +52,11 @@ pub struct SeedChart {
 }
 
 impl SeedChart {
+    /// Whether the chart has all bars and events that its filter selects.
+    pub fn is_complete(&self) -> bool {
+        self.omitted_events == 0 && self.bars_complete_from.is_zero()
+    }
+
     /// Runs a scenario as [`run`](crate::campaign::run) does, and records its chart. Returns `None`
     /// if `stop` has ended the run.
     ///
