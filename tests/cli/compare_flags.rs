@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::support::command::{json_of, leasehold, stdout_of};
 use crate::support::folders::folder;
+use crate::support::pages::assert_page_has_warnings;
 
 /// The sizes of a batch, which `--steps` gives without measuring times.
 fn sizes(flags: &str) -> Value {
@@ -227,4 +228,12 @@ fn page_faults_are_reported() {
             has_faults
         );
     }
+}
+
+#[test]
+fn page_has_the_warnings_of_the_terminal() {
+    let folder = folder();
+    let command = "compare --leases 10 --rounds 5 --token-file unused --html page.html";
+    let outcome = leasehold(&folder, command).expect_code(0);
+    assert_page_has_warnings(folder.path(), &outcome, "no effect");
 }
