@@ -80,6 +80,7 @@ mod replay;
 mod run;
 mod sizes;
 mod sizes_baseline;
+mod sizes_page;
 mod sizes_peaks;
 #[cfg(feature = "etcd")]
 mod store_bench;

@@ -132,6 +132,21 @@ impl Source {
 }
 
 impl SourceArgs {
+    /// The URL, the etcd or the data directory, for the title of a page.
+    pub(crate) fn name(&self) -> String {
+        // The fragment of a URL that was copied from the dashboard can have a token.
+        let url = self
+            .instance
+            .url
+            .as_ref()
+            .and_then(|url| url.split('#').next());
+        match (url, self.etcd.address()) {
+            (Some(url), _) => url.to_owned(),
+            (None, Some(address)) => address.to_string(),
+            (None, None) => self.instance.data.display().to_string(),
+        }
+    }
+
     /// The space that the store of the data directory takes, bytes. `None` for a URL or an etcd, or
     /// if there is no such store.
     pub(crate) fn disk_bytes(&self) -> Option<u64> {

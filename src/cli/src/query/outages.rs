@@ -131,7 +131,7 @@ impl Outages {
 /// The time until which an outage that has not ended is counted. Without a running instance, it is
 /// the later of the last heartbeat and the time stored with the outage records, because these can
 /// be written long after the last heartbeat.
-fn cluster_time(source: &Source) -> Result<ClusterTime, CommandError> {
+pub(super) fn cluster_time(source: &Source) -> Result<ClusterTime, CommandError> {
     let time = source.cluster_time()?;
     let Source::Store(store) = source else {
         return Ok(time);

@@ -8,11 +8,14 @@
 
 mod baseline;
 mod export;
+mod notes;
+mod outages;
 mod page;
 mod peaks;
 mod source;
 mod tables;
 mod text;
+mod time_axis;
 
 use std::io;
 use std::num::NonZero;
@@ -21,20 +24,16 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::server::api::Formats;
-use leasehold_daemon::server::api::outages::OutagesQuery;
 use leasehold_daemon::server::api::sizes::{MAX_LARGEST, parse_width};
 use leasehold_daemon::server::api::table_sizes::TableSizesQuery;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{
     BucketWidth, DamagedRange, MergedRange, SizeReport, SizeRequest, SizeSummary,
 };
 use leasehold_text::size_records;
-use leasehold_text::time::PastTime;
 
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
@@ -43,11 +42,14 @@ use crate::gate;
 use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
 use crate::output_file;
+use crate::query::outages::cluster_time;
 use crate::query::range::TimeRangeArgs;
 use crate::query::sizes::baseline::Comparison;
 use crate::query::sizes::baseline::run::Run;
 use crate::query::sizes::baseline::runs::{Runs, nothing_to_compare};
 use crate::query::sizes::export::{RowExport, write_report_json};
+use crate::query::sizes::notes::Notes;
+use crate::query::sizes::page::SizesPage;
 use crate::query::{Source, SourceArgs};
 
 /// Maximum number of batches or buckets in the default output. It has fewer if they would not fit
@@ -155,8 +157,8 @@ pub(crate) struct Sizes {
     /// time that both runs have, give --since or --until
     #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = Limits::parse_size, allow_hyphen_values = true)]
     fail_above: Option<Threshold>,
-    /// Also write an HTML page with charts and the largest batches. With --baseline, the page
-    /// shows the result of --fail-above and both runs
+    /// Also write an HTML page with charts, the outages and the largest batches. With --baseline,
+    /// the page shows the result of --fail-above and both runs
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Let --html replace an existing file
@@ -214,10 +216,7 @@ impl Sizes {
         if let Some(baseline) = &self.baseline {
             return self.print_comparison(baseline, source, range);
         }
-        if let Some(file) = &self.html {
-            self.write_page(file, &source, range)?;
-        }
-        if is_by_table {
+        let printed = if is_by_table {
             self.print_by_table(&source, range)
         } else if let Some(count) = self.last {
             self.print_last(&source, count as usize, range)
@@ -225,7 +224,13 @@ impl Sizes {
             self.print_largest(&source, count as usize, range)
         } else {
             self.print_over_time(&source, range)
+        };
+        // The page comes last, because it repeats the warnings. It is written even if the report
+        // could not be printed.
+        if let Some(file) = &self.html {
+            self.write_page(file, &source, range)?;
         }
+        printed
     }
 
     /// Refuses the combinations of flags that depend on the value of `--by`.
@@ -287,11 +292,15 @@ impl Sizes {
             let why = "no batch is stored in this range, so the page is not written";
             return Err(CommandError::with_context(file.display(), why));
         }
-        output_file::write(
-            file,
-            page::to_html(&report, largest, source.assumed_ages()).as_bytes(),
-            self.force,
-        )
+        let page = SizesPage {
+            name: &self.source.name(),
+            report: &report,
+            notes: &Notes::read(source, &report.summary, self.range.has_end()),
+            // Damaged outages must not keep the sizes from being shown.
+            now: cluster_time(source).ok(),
+            listed: largest,
+        };
+        output_file::write(file, page.to_html().as_bytes(), self.force)
     }
 
     fn print_comparison(
@@ -311,7 +320,7 @@ impl Sizes {
             self.fail_above,
         )?;
         let written = self.html.as_ref().map_or(Ok(()), |file| {
-            let page = baseline::page::to_html(&comparison);
+            let page = baseline::page::to_html(&comparison, &self.source.name(), path);
             output_file::write(file, page.as_bytes(), self.force)
         });
         let printed = print_with(|out| {
@@ -389,7 +398,7 @@ impl Sizes {
                 report = source.size_report(self.in_buckets(range, max_rows))?;
             }
         }
-        let has_sums = self.by.is_some() || !self.csv;
+        let has_sums = self.by.is_some() || self.html.is_some() || !self.csv;
         if has_sums {
             warn_if_range_is_exceeded(&report, range);
         }
@@ -562,35 +571,11 @@ impl Sizes {
             }
             Ok(())
         })?;
-        Self::print_notes(source, summary)
-    }
-
-    /// Prints a hint if there were outages, and the notes on an imported cluster.
-    fn print_notes(source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
-        // Point to outages in this time, because the sizes don't reveal them: batches can be stored
-        // regularly while some partitions have no lease.
-        let query = OutagesQuery {
-            since: summary.first_time.map(PastTime::At),
-            until: summary.last_time.map(PastTime::At),
-            ..OutagesQuery::default()
-        };
-        if let Ok(outages @ 1..) = source.ask(&query).map(|list| list.outages.len()) {
-            let outages = counted(outages as u64, "outage");
-            print(&format!(
-                "{outages} in this time: see `leasehold outages`.\n"
-            ))?;
+        let notes = Notes::read(source, summary, self.range.has_end());
+        for note in notes.describe_outages().iter().chain(&notes.import) {
+            print(&paragraph(note))?;
         }
-        if let Some(ages) = source.assumed_ages() {
-            print(&paragraph(&ages.to_string()))?;
-        }
-        match source {
-            Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(catalog)) if catalog.record().kind == ClusterKind::Imported) => {
-                print(
-                    "\"Stored\" includes leasehold's heartbeats and size records. Ignite stores none.\n",
-                )
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }
 

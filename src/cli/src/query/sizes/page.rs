@@ -1,10 +1,10 @@
-//! The page of `sizes --html`: the largest batches, and charts of the sizes and the commits over
-//! time. It has no script, so a tooltip shows the figures of a bucket.
+//! The page of `sizes --html`: the largest batches, the outages, and charts of the sizes and the
+//! commits over time. It has no script, so a tooltip shows the figures of a bucket.
 
 use std::fmt::Write;
+use std::time::Duration;
 
-use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
-use leasehold_metadata::catalog::assumed_ages::AssumedAges;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
 
@@ -13,8 +13,11 @@ use crate::format_table::FormatTable;
 use crate::marks::explain_marks;
 use crate::output::{bytes, rounded_micros, utc_seconds};
 use crate::page::{Page, escape, table_row, y_tick};
+use crate::query::sizes::notes::Notes;
+use crate::query::sizes::outages::PageOutages;
 use crate::query::sizes::peaks::{self, LIST_HEADER, size};
-use crate::query::sizes::text;
+use crate::query::sizes::text::{self, bucket_width};
+use crate::query::sizes::time_axis::TimeAxis;
 use crate::stored_text::describe_stored;
 
 /// The number of buckets in a chart, unless `--by` gives their width.
@@ -26,45 +29,71 @@ pub(super) const LISTED_BATCHES: usize = 10;
 /// The most steps between the ticks of a vertical axis.
 pub(super) const MAX_STEPS: f64 = 5.0;
 
-/// Makes the page of a report that has at least one batch, and lists up to `listed` of them.
-pub(super) fn to_html(report: &SizeReport, listed: usize, ages: Option<AssumedAges>) -> String {
-    let summary = &report.summary;
-    let time_axis = TimeAxis::of(report);
-    let mut lines = vec![
-        describe_stored(summary, "in all").replace('\n', ". ") + ".",
-        format!(
-            "The batches are from {} to {}. All times are UTC.",
-            utc_seconds(time_axis.first),
-            utc_seconds(time_axis.last)
-        ),
-    ];
-    lines.extend(summary.largest.as_ref().map(peaks::describe_largest));
-    lines.extend(peaks::describe_distribution(summary));
-    lines.extend(peaks::describe_busiest_second(summary));
-    lines.extend(ages.map(|ages| ages.to_string()));
-    lines.extend(
-        report
-            .damaged
-            .map(|range| format!("Incomplete: {}.", text::describe_damage(range))),
-    );
-    let sections = [
-        format_table(report),
-        batch_chart(report, time_axis),
-        stored_chart(report, time_axis),
-        commit_chart(report, time_axis),
-        list(report, listed),
-    ]
-    .concat();
-    lines.extend(explain_marks(&format!("{} {sections}", lines.join(" "))));
-    let page = Page {
-        title: "leasehold sizes",
-        banner: None,
-        warnings: &[],
-        lines: &lines,
-        style: include_str!("page.css"),
-        sections: &sections,
-    };
-    page.to_html()
+/// The page of a report that has at least one batch.
+pub(super) struct SizesPage<'a> {
+    /// The data directory or the address of the run.
+    pub name: &'a str,
+    pub report: &'a SizeReport,
+    pub notes: &'a Notes,
+    /// The cluster's latest time, if it is known.
+    pub now: Option<ClusterTime>,
+    /// The most batches in the list of the largest ones.
+    pub listed: usize,
+}
+
+impl SizesPage<'_> {
+    pub(super) fn to_html(&self) -> String {
+        let report = self.report;
+        let summary = &report.summary;
+        let axis = TimeAxis {
+            first: summary.first_time.unwrap_or_default(),
+            last: summary.last_time.unwrap_or_default(),
+        };
+        let outages = self.notes.outages.as_ref().ok().map(|list| PageOutages {
+            list,
+            now: self.now.unwrap_or(axis.last),
+        });
+        let timeline = Timeline {
+            axis,
+            by: report.by,
+            outage_marks: outages
+                .as_ref()
+                .map(|outages| outages.marks(axis))
+                .unwrap_or_default(),
+        };
+        let mut lines = vec![
+            describe_stored(summary, "in all").replace('\n', ". ") + ".",
+            format!(
+                "The batches are from {} to {}. All times are UTC.",
+                utc_seconds(axis.first),
+                utc_seconds(axis.last)
+            ),
+        ];
+        lines.extend(summary.largest.as_ref().map(peaks::describe_largest));
+        lines.extend(peaks::describe_distribution(summary));
+        lines.extend(peaks::describe_busiest_second(summary));
+        lines.extend(self.notes.describe_outages());
+        lines.extend(self.notes.import.iter().cloned());
+        let mut sections = [
+            format_table(report),
+            batch_chart(report, &timeline),
+            stored_chart(report, &timeline),
+            commit_chart(report, &timeline),
+            list(report, self.listed),
+        ]
+        .concat();
+        lines.extend(explain_marks(&format!("{} {sections}", lines.join(" "))));
+        sections.extend(outages.as_ref().map(PageOutages::section));
+        let page = Page {
+            title: &format!("leasehold sizes: {}", self.name),
+            banner: None,
+            warnings: &Vec::from_iter(report.damaged.map(text::describe_damage)),
+            lines: &lines,
+            style: include_str!("page.css"),
+            sections: &sections,
+        };
+        page.to_html()
+    }
 }
 
 pub(super) fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
@@ -72,10 +101,10 @@ pub(super) fn section(class: &str, title: &str, caption: &str, body: &str) -> St
     format!("<section class='{class}'>\n<h2>{title}</h2>\n<p>{caption}</p>\n{body}</section>\n")
 }
 
-fn batch_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
+fn batch_chart(report: &SizeReport, timeline: &Timeline) -> String {
     let largest = report.summary.largest.as_ref();
     let top = largest.map_or(0, |batch| batch.record_bytes);
-    let mut chart = Chart::new(time_axis, top as f64, bytes);
+    let mut chart = Chart::new(timeline, top as f64, bytes);
     for bucket in &report.buckets {
         let mean = bucket.record_bytes / bucket.batches.max(1);
         chart.add_bar(
@@ -94,25 +123,25 @@ fn batch_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
         chart.add_dot(class, batch.time, batch.record_bytes as f64, &tooltip);
     }
     let caption = format!(
-        "Each bucket spans {}. Point at a dot to read why that batch was the largest.",
-        duration_text(report.by)
+        "{} Point at a dot to read why that batch was the largest.",
+        describe_widths(report)
     );
     let legend = [
         ("peak", "The largest batch of all"),
         ("dot", "The largest batch of a bucket"),
         ("bar", "The mean batch of a bucket"),
     ];
-    section("", "Size of a batch", &caption, &chart.finish(&legend))
+    section("wide", "Size of a batch", &caption, &chart.finish(&legend))
 }
 
-fn stored_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
+fn stored_chart(report: &SizeReport, timeline: &Timeline) -> String {
     // Merged buckets can be wider than the others, so the bars show a rate.
     let value = |bucket: &SizeBucket| {
-        let width = (bucket.to - bucket.from).max(report.by);
+        let width = bucket_width(bucket).max(report.by);
         bucket.stored_bytes as f64 * report.by.div_duration_f64(width)
     };
     let top = report.buckets.iter().map(value).fold(0.0, f64::max);
-    let mut chart = Chart::new(time_axis, top, bytes);
+    let mut chart = Chart::new(timeline, top, bytes);
     for bucket in &report.buckets {
         let (stored, naive) = (size(bucket.stored_bytes), size(bucket.naive_bytes));
         chart.add_bar(
@@ -121,19 +150,39 @@ fn stored_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
             &format!("{stored} stored, {naive} in naive"),
         );
     }
-    let caption = format!(
-        "All keys and values that were written in {}. The first and the last bucket can be \
-         incomplete.",
-        duration_text(report.by)
+    let by = duration_text(report.by);
+    let mut caption = format!(
+        "All keys and values that were written per {by}. The first and the last bucket can be \
+         incomplete."
     );
-    section("", "Stored bytes", &caption, &chart.finish(&[]))
+    if text::describe_wider_buckets(report).is_some() {
+        let _ = write!(caption, " A wider bucket shows its mean per {by}.");
+    }
+    section("wide", "Stored bytes", &caption, &chart.finish(&[]))
 }
 
-fn commit_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
+/// Says how much time the buckets span.
+fn describe_widths(report: &SizeReport) -> String {
+    let by = duration_text(report.by);
+    match text::describe_wider_buckets(report) {
+        Some(note)
+            if report
+                .buckets
+                .iter()
+                .any(|bucket| bucket_width(bucket) <= report.by) =>
+        {
+            format!("{note} The later buckets span {by}.")
+        }
+        Some(note) => note,
+        None => format!("Each bucket spans {by}."),
+    }
+}
+
+fn commit_chart(report: &SizeReport, timeline: &Timeline) -> String {
     const TITLE: &str = "Time of a commit";
     let Some(all) = report.summary.commits else {
         return section(
-            "",
+            "wide",
             TITLE,
             "No times of commits are stored for this range.",
             "",
@@ -145,7 +194,7 @@ fn commit_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
         .clone()
         .flat_map(|(_, commits)| [commits.slowest_us, commits.median_us])
         .flatten();
-    let mut chart = Chart::new(time_axis, highest.fold(0.0, f64::max), rounded_micros);
+    let mut chart = Chart::new(timeline, highest.fold(0.0, f64::max), rounded_micros);
     for (bucket, commits) in buckets {
         let tooltip = peaks::describe_commits(commits);
         if let Some(micros) = commits.median_us {
@@ -160,7 +209,7 @@ fn commit_chart(report: &SizeReport, time_axis: TimeAxis) -> String {
         ("bar", "The median commit of a bucket"),
     ];
     section(
-        "",
+        "wide",
         TITLE,
         &peaks::describe_commits(all),
         &chart.finish(&legend),
@@ -220,42 +269,36 @@ fn list(report: &SizeReport, listed: usize) -> String {
     section("wide", "Largest batches", &caption, &html)
 }
 
-/// The times of the first and the last batch, which are the ends of the horizontal axis.
-#[derive(Clone, Copy)]
-struct TimeAxis {
-    first: ClusterTime,
-    last: ClusterTime,
-}
-
-impl TimeAxis {
-    fn of(report: &SizeReport) -> Self {
-        Self {
-            first: report.summary.first_time.unwrap_or_default(),
-            last: report.summary.last_time.unwrap_or_default(),
-        }
-    }
-
-    /// The position of a time, in percent from the left.
-    fn position(self, time: ClusterTime) -> f64 {
-        let length = (self.last - self.first + MILLISECOND).millis() as f64;
-        (100.0 * (time - self.first).millis() as f64 / length).min(100.0)
-    }
+/// What the charts of a page have in common.
+struct Timeline {
+    axis: TimeAxis,
+    /// The width of the buckets, unless their sizes are merged.
+    by: Duration,
+    /// The SVG of the outages.
+    outage_marks: String,
 }
 
 /// An SVG chart of values over time, while it is drawn.
-struct Chart {
-    time_axis: TimeAxis,
+struct Chart<'a> {
+    timeline: &'a Timeline,
     value_axis: Axis,
+    /// The axes and the bars.
     svg: String,
+    /// The dots, which are drawn last so that no outage covers them.
+    dots: String,
+    /// The width of the widest bucket that has a bar.
+    widest: Duration,
 }
 
-impl Chart {
+impl<'a> Chart<'a> {
     /// Draws the axes for values up to `highest`.
-    fn new(time_axis: TimeAxis, highest: f64, label: fn(f64) -> String) -> Self {
+    fn new(timeline: &'a Timeline, highest: f64, label: fn(f64) -> String) -> Self {
         let mut chart = Self {
-            time_axis,
+            timeline,
             value_axis: Axis::between(0.0, highest.max(MAX_STEPS), MAX_STEPS),
-            svg: "<svg role='img'>".to_owned(),
+            svg: format!("<svg role='img'>{}", timeline.axis.ticks()),
+            dots: String::new(),
+            widest: Duration::ZERO,
         };
         for tick in chart.value_axis.ticks() {
             let label = if tick == 0.0 {
@@ -264,16 +307,6 @@ impl Chart {
                 label(tick).replace(".00", "")
             };
             chart.svg += &y_tick(chart.height(tick), &label);
-        }
-        for (class, x, time) in [("first", 0, time_axis.first), ("last", 100, time_axis.last)] {
-            let time = utc_seconds(time);
-            for (line, part) in (1..).zip(time.split(' ')) {
-                let dy = 17 * line;
-                let _ = writeln!(
-                    chart.svg,
-                    "<text class='{class}' x='{x}%' y='100%' dy='{dy}'>{part}</text>"
-                );
-            }
         }
         chart
     }
@@ -284,14 +317,22 @@ impl Chart {
     }
 
     fn add_bar(&mut self, bucket: &SizeBucket, value: f64, tooltip: &str) {
-        let x = self.time_axis.position(bucket.from);
-        let width = self.time_axis.position(bucket.to) - x;
+        let x = self.timeline.axis.position(bucket.from);
+        let width = self.timeline.axis.position(bucket.to) - x;
         let y = self.height(value);
+        let span = bucket_width(bucket);
+        self.widest = self.widest.max(span);
+        let class = if span > self.timeline.by {
+            "bar merged"
+        } else {
+            "bar"
+        };
         let _ = writeln!(
             self.svg,
-            "<rect class='bar' x='{x:.3}%' y='{y:.2}%' width='{width:.3}%' height='{:.2}%' \
-             shape-rendering='crispEdges'><title>From {}: {}</title></rect>",
+            "<rect class='{class}' x='{x:.3}%' y='{y:.2}%' width='{width:.3}%' height='{:.2}%' \
+             shape-rendering='crispEdges'><title>The {} from {}: {}</title></rect>",
             100.0 - y,
+            duration_text(span),
             utc_seconds(bucket.from),
             escape(tooltip)
         );
@@ -300,22 +341,33 @@ impl Chart {
     fn add_dot(&mut self, class: &str, time: ClusterTime, value: f64, tooltip: &str) {
         let radius = if class == "peak" { 5 } else { 3 };
         let _ = writeln!(
-            self.svg,
+            self.dots,
             "<circle class='{class}' cx='{:.3}%' cy='{:.2}%' r='{radius}'><title>{}</title></circle>",
-            self.time_axis.position(time),
+            self.timeline.axis.position(time),
             self.height(value),
             escape(tooltip)
         );
     }
 
-    /// Returns the chart with a legend, which has a class and a text for each entry.
+    /// Returns the chart with a legend. `legend` has a class and a text for each kind of value.
     fn finish(self, legend: &[(&str, &str)]) -> String {
+        let day_lines = self.timeline.axis.day_lines();
+        let outages = &self.timeline.outage_marks;
+        let merged = format!("A merged bucket of {}", duration_text(self.widest));
+        let mut legend = legend.to_vec();
+        if self.widest > self.timeline.by {
+            legend.push(("merged", &merged));
+        }
+        if !outages.is_empty() {
+            legend.push(("outage", "An outage"));
+        }
         let entries = legend
             .iter()
             .map(|(class, text)| format!("<li><i class='{class}'></i>{text}</li>\n"));
         format!(
-            "{}</svg>\n<ul>{}</ul>\n",
+            "{}{day_lines}{outages}{}</svg>\n<ul>{}</ul>\n",
             self.svg,
+            self.dots,
             entries.collect::<String>()
         )
     }

@@ -180,7 +180,7 @@ pub(super) fn describe_damage(damaged: DamagedRange) -> String {
     )
 }
 
-fn bucket_width(bucket: &SizeBucket) -> Duration {
+pub(super) fn bucket_width(bucket: &SizeBucket) -> Duration {
     bucket.to - bucket.from
 }
 

@@ -2,6 +2,7 @@
 //! both runs.
 
 use std::fmt::Write;
+use std::path::Path;
 
 use crate::axis::Axis;
 use crate::output::bytes;
@@ -11,6 +12,7 @@ use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::spans::Figures;
 use crate::query::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};
 use crate::query::sizes::page::{MAX_STEPS, section};
+use crate::query::sizes::time_axis::{MAX_TIME_STEPS, tick};
 
 const INTERVALS_HEADER: [&str; 7] = [
     "from",
@@ -22,7 +24,8 @@ const INTERVALS_HEADER: [&str; 7] = [
     "change",
 ];
 
-pub(crate) fn to_html(comparison: &Comparison) -> String {
+/// `name` is the data directory or the address of this run.
+pub(crate) fn to_html(comparison: &Comparison, name: &str, baseline: &Path) -> String {
     let intervals = comparison.intervals.iter().map(|interval| {
         let mut row = vec![elapsed_text(interval.from)];
         for cell in [text::stored, text::largest] {
@@ -46,7 +49,7 @@ pub(crate) fn to_html(comparison: &Comparison) -> String {
         lines.push(ESTIMATE_NOTE.to_owned());
     }
     let page = Page {
-        title: "leasehold sizes",
+        title: &format!("leasehold sizes: {name}, against {}", baseline.display()),
         banner: comparison.gate.as_ref().map(Banner::of_gate),
         warnings: &[],
         lines: &lines,
@@ -78,15 +81,13 @@ fn chart(comparison: &Comparison, title: &str, cell: fn(&Figures) -> Cell) -> St
         let label = bytes(tick).replace(".00", "");
         svg += &y_tick(100.0 - 100.0 * axis.share(tick), &label);
     }
-    let total = &comparison.total;
-    for (class, x, time) in [("first", 0, total.from), ("last", 100, total.to)] {
-        let time = elapsed_text(time);
-        let _ = writeln!(
-            svg,
-            "<text class='{class}' x='{x}%' y='100%' dy='17'>{time}</text>"
-        );
-    }
     let step = 100.0 / intervals.len() as f64;
+    let intervals_per_tick = intervals.len().div_ceil(MAX_TIME_STEPS as usize).max(1);
+    let ticks = intervals.iter().enumerate().step_by(intervals_per_tick);
+    for (number, (index, interval)) in ticks.enumerate() {
+        let class = if number % 2 == 0 { "" } else { "minor" };
+        svg += &tick(index as f64 * step, class, &[elapsed_text(interval.from)]);
+    }
     for (index, interval) in intervals.iter().enumerate() {
         let period = describe_period(&(interval.from..interval.to));
         for (class, name, offset, figures) in [
@@ -109,5 +110,5 @@ fn chart(comparison: &Comparison, title: &str, cell: fn(&Figures) -> Cell) -> St
     svg += "</svg>\n<ul><li><i class='bar'></i>The baseline</li>\n\
             <li><i class='dot'></i>This run</li></ul>\n";
     let caption = "Each interval has a bar for each run. The last interval can be shorter.";
-    section("", title, caption, &svg)
+    section("wide", title, caption, &svg)
 }

@@ -1,0 +1,149 @@
+//! [`TimeAxis`]: the horizontal axis of the charts of `sizes --html`.
+
+use std::fmt::Write;
+
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+
+use crate::output::utc_seconds;
+
+const SECOND_MS: u64 = 1_000;
+const MINUTE_MS: u64 = 60 * SECOND_MS;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The distances between two ticks. Twice each distance below a day divides a day, so that a
+/// midnight is never one of the ticks whose label a narrow screen hides.
+const STEPS_MS: [u64; 22] = [
+    SECOND_MS,
+    2 * SECOND_MS,
+    5 * SECOND_MS,
+    10 * SECOND_MS,
+    15 * SECOND_MS,
+    30 * SECOND_MS,
+    MINUTE_MS,
+    2 * MINUTE_MS,
+    5 * MINUTE_MS,
+    10 * MINUTE_MS,
+    15 * MINUTE_MS,
+    30 * MINUTE_MS,
+    HOUR_MS,
+    2 * HOUR_MS,
+    3 * HOUR_MS,
+    6 * HOUR_MS,
+    12 * HOUR_MS,
+    DAY_MS,
+    2 * DAY_MS,
+    4 * DAY_MS,
+    7 * DAY_MS,
+    14 * DAY_MS,
+];
+
+/// The most steps into which the ticks divide the axis. Every second label then fits on a phone.
+pub(super) const MAX_TIME_STEPS: u64 = 7;
+
+/// A longer axis has no line for each day, because the lines would cover the chart.
+const MAX_DAY_LINES: u64 = 62;
+
+/// An axis from the time of the first batch to that of the last.
+#[derive(Clone, Copy)]
+pub(super) struct TimeAxis {
+    pub first: ClusterTime,
+    pub last: ClusterTime,
+}
+
+impl TimeAxis {
+    fn length_ms(self) -> u64 {
+        (self.last - self.first + MILLISECOND).millis()
+    }
+
+    /// The position of a time, in percent from the left. A time outside of the axis is at its end.
+    pub(super) fn position(self, time: ClusterTime) -> f64 {
+        let share = (time - self.first).millis() as f64 / self.length_ms() as f64;
+        // With more decimals than the SVG has, rounding would leave gaps between the bars.
+        (share.min(1.0) * 100_000.0).round() / 1_000.0
+    }
+
+    /// The times on the axis that are multiples of `step_ms`.
+    fn multiples(self, step_ms: u64) -> impl Iterator<Item = ClusterTime> {
+        let indexes = self.first.millis().div_ceil(step_ms)..=self.last.millis() / step_ms;
+        indexes.map(move |index| ClusterTime::from_millis(index * step_ms))
+    }
+
+    /// The SVG of a line at each midnight.
+    pub(super) fn day_lines(self) -> String {
+        if self.length_ms() > MAX_DAY_LINES * DAY_MS {
+            return String::new();
+        }
+        let lines = self.multiples(DAY_MS).map(|midnight| {
+            let x = self.position(midnight);
+            format!("<line class='day' x1='{x:.3}%' x2='{x:.3}%' y2='100%'/>\n")
+        });
+        lines.collect()
+    }
+
+    /// The SVG of the ticks at round times, with their labels.
+    pub(super) fn ticks(self) -> String {
+        let shortest = self.length_ms().div_ceil(MAX_TIME_STEPS);
+        let step = STEPS_MS
+            .into_iter()
+            .find(|step| *step >= shortest)
+            .unwrap_or_else(|| shortest.next_multiple_of(DAY_MS));
+        let is_major = |time: &ClusterTime| time.millis().is_multiple_of(2 * step);
+        let Some(first_major) = self.multiples(step).find(is_major) else {
+            return tick(0.0, "", &label(self.first, step, true));
+        };
+        let ticks = self.multiples(step).map(|time| {
+            let has_date = time == first_major || time.millis().is_multiple_of(DAY_MS);
+            let class = if is_major(&time) { "" } else { "minor" };
+            tick(self.position(time), class, &label(time, step, has_date))
+        });
+        ticks.collect()
+    }
+}
+
+/// The lines of a label: the time of day unless the steps are whole days, and then the date.
+fn label(time: ClusterTime, step_ms: u64, has_date: bool) -> Vec<String> {
+    let text = utc_seconds(time);
+    let (date, time_of_day) = text.split_once(' ').unwrap_or_default();
+    let mut lines = Vec::new();
+    if step_ms < MINUTE_MS {
+        lines.push(time_of_day.to_owned());
+    } else if step_ms < DAY_MS {
+        lines.push(time_of_day.chars().take("09:46".len()).collect());
+    }
+    if has_date {
+        lines.push(date.to_owned());
+    }
+    lines
+}
+
+/// A grid line with the lines of its label. A narrow screen hides a label of the class `minor`.
+pub(super) fn tick(x: f64, class: &str, label: &[String]) -> String {
+    let mut svg = format!("<line x1='{x:.3}%' x2='{x:.3}%' y2='100%'/>");
+    for (number, line) in (1..).zip(label) {
+        let dy = 17 * number;
+        let _ = write!(
+            svg,
+            "<text class='time {class}' x='{x:.3}%' y='100%' dy='{dy}'>{line}</text>"
+        );
+    }
+    svg + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn axis_of_any_length_has_a_date_and_few_ticks() {
+        let first = ClusterTime::from_millis(1_774_000_000_123);
+        for length in (0..40).map(|exponent| (1 << exponent) - 1) {
+            let last = first + Duration::from_millis(length);
+            let svg = TimeAxis { first, last }.ticks();
+            assert!(svg.contains('-'), "{svg}");
+            assert!(svg.lines().count() as u64 <= MAX_TIME_STEPS, "{svg}");
+        }
+    }
+}
