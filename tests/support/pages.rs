@@ -37,7 +37,7 @@ pub fn assert_page_has_warnings(folder: &Path, outcome: &Outcome, expected: &str
     let page = read_page(folder);
     let lines = outcome.stderr.lines();
     for warning in lines.filter_map(|line| line.strip_prefix("warning: ")) {
-        let warning = format!("Warning:</b> {}", in_one_line(warning));
+        let warning = format!("Warning:</strong> {}", in_one_line(warning));
         assert!(page.contains(&warning), "the page lacks: {warning}");
     }
 }

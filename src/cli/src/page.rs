@@ -55,7 +55,7 @@ impl Page<'_> {
     fn warning_box(&self) -> String {
         let mut paragraphs = Vec::new();
         for warning in self.warnings.iter().chain(&printed_warnings::all()) {
-            let paragraph = format!("<p><b>Warning:</b> {}</p>\n", escape(warning));
+            let paragraph = format!("<p><strong>Warning:</strong> {}</p>\n", escape(warning));
             if !paragraphs.contains(&paragraph) {
                 paragraphs.push(paragraph);
             }
