@@ -2,6 +2,7 @@
 
 mod changes;
 mod cluster;
+mod connection;
 mod health;
 mod holders;
 mod peaks;

@@ -17,14 +17,17 @@ if (linkedToken) {
 }
 
 /** A failed request. For an error response it has the server's message. */
-export class RequestError extends Error {}
-
-/** A request that got no complete response. */
-export class NoResponseError extends RequestError {}
+export class RequestError extends Error {
+  /** @param {string} message @param {number} [status] of the response, if there is one */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
 
 /** Handles the rejection of `fetch`, or of reading a response. @returns {never} */
 export function throwNoResponse() {
-  throw new NoResponseError('the server does not respond');
+  throw new RequestError('the server does not respond');
 }
 
 /**
@@ -38,7 +41,7 @@ export function rethrowOwnError(error) {
 
 /**
  * Sends a request, and asks for the token if it is missing or wrong.
- * Throws `RequestError` for an error response, and its subclass `NoResponseError` if the server does not respond.
+ * Throws `RequestError` for an error response, and if the server does not respond.
  * @param {string} path relative to the page
  * @param {RequestInit} [options]
  * @returns {Promise<Response>}
@@ -58,7 +61,7 @@ export async function request(path, options = {}) {
     }
     if (!response.ok) {
       const problem = await response.json().catch(() => null);
-      throw new RequestError(problem?.detail ?? `${response.status} ${response.statusText}`);
+      throw new RequestError(problem?.detail ?? `${response.status} ${response.statusText}`, response.status);
     }
     const role = response.headers.get('leasehold-role');
     document.documentElement.dataset.access = role === 'admin' ? 'full' : 'read-only';

@@ -36,8 +36,8 @@ export const cluster = {
   storedAt: 0,
   /** Duration of a lease, and maximum difference between two clocks of the cluster. Milliseconds. */
   timings: { lease_interval_ms: Infinity, max_skew_ms: 0 },
-  /** Whether leases move to nodes with less load. */
-  isBalanced: false,
+  /** Whether leases move to nodes with less load. `null` until the settings are loaded. @type {boolean | null} */
+  isBalanced: null,
 };
 
 let statusReceivedAt = 0;

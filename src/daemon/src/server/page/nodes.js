@@ -100,7 +100,7 @@ function updateDriverRow(item, state) {
 function updateLargestHolder({ nodes, groups }) {
   const running = nodes.filter((node) => node.state === 'up' && node.can_take_leases).sort((a, b) => b.leases - a.leases);
   const share = running.length > 1 && groups > 0 ? running[0].leases / groups : 0;
-  const isUneven = !cluster.isBalanced && share > MAX_TIMES_AVERAGE / running.length;
+  const isUneven = cluster.isBalanced === false && share > MAX_TIMES_AVERAGE / running.length;
   element('uneven').hidden = !isUneven;
   if (isUneven) setText(element('largest-holder'), `${running[0].name} holds ${Math.round(100 * share)} % of the leases.`);
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // The selected partition of the map: selection by pointer or keyboard, its lease, and commands for it.
 
-import { getJson, NoResponseError, rethrowOwnError } from './api.js';
+import { getJson, rethrowOwnError } from './api.js';
 import { cluster, clusterTime } from './cluster.js';
 import { sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
@@ -123,7 +123,8 @@ async function showLease() {
       `since ${clock(start)} (${duration(Math.max(0, time - start))}), until ${clock(end)}`;
   } catch (error) {
     rethrowOwnError(error);
-    if (error instanceof NoResponseError) return;
+    // Other errors say nothing about the lease.
+    if (error.status !== 404) return;
     text = `no lease at ${clock(clusterTime())}`;
   }
   if (partition === map.selected) setText(element('selected-lease'), text);
