@@ -7,6 +7,7 @@ mod health;
 mod holders;
 mod peaks;
 mod range;
+mod token;
 
 use self::cluster::Cluster;
 use crate::support::browser::{Browser, ENTER, TAB};

@@ -1,6 +1,7 @@
 // @ts-check
 // The selected range in the fragment of the page's address, so that a reload or a link shows it again:
 // `#range=1d`, or `#since=2026-03-20T09:46:40Z&until=2026-03-20T10:00:00Z` if it is zoomed.
+// A link can also bring a token, as `#token=TOKEN`. A browser sends the fragment neither to the server nor in a Referer.
 
 /**
  * `period` is in milliseconds, and 0 stands for the default.
@@ -20,8 +21,7 @@ const TIME = /^(\d{4}-\d\d-\d\d)(?:T(\d\d:\d\d(?::\d\d)?)(?:\.\d+)?(Z|[+-]\d\d:\
 
 /** The selection in the address. Parts that are not valid are ignored. @returns {Selection} */
 export function readAddress() {
-  // In the offset of a zone, a plus sign does not stand for a space.
-  const fields = new URLSearchParams(location.hash.slice(1).replaceAll('+', '%2B'));
+  const fields = readFields();
   const from = parseTime(fields.get('since'));
   const to = parseTime(fields.get('until'));
   return {
@@ -34,6 +34,21 @@ export function readAddress() {
 export function writeAddress({ period, zoomed }) {
   const fields = [...PERIODS].filter(([, length]) => length === period).map(([name]) => `range=${name}`);
   if (zoomed) fields.push(`since=${timeText(zoomed.from)}`, `until=${timeText(zoomed.to)}`);
+  writeFields(fields);
+}
+
+/** Returns the token of the address, and removes it from the address bar and the tab's history. */
+export function takeTokenFromAddress() {
+  const token = readFields().get('token');
+  if (token !== null) writeFields(location.hash.slice(1).split('&').filter((field) => !field.startsWith('token=')));
+  return token;
+}
+
+/** In a token and in the offset of a zone, a plus sign does not stand for a space. */
+const readFields = () => new URLSearchParams(location.hash.slice(1).replaceAll('+', '%2B'));
+
+/** @param {string[]} fields each as `name=value` */
+function writeFields(fields) {
   const address = new URL(location.href);
   address.hash = fields.join('&');
   history.replaceState(null, '', address);

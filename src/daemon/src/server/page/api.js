@@ -1,20 +1,7 @@
 // @ts-check
 // HTTP requests to the server. Sends the token if the server requires one.
 
-import { askForToken } from './token.js';
-
-// A proxy can show several servers under different paths of one origin, and each has its own token.
-const STORAGE_KEY = `leasehold-token:${location.pathname}`;
-
-// The link that a driver creates for its user has the token in the fragment, which a browser sends neither to the server nor
-// in a Referer. Take it out of the address bar and the tab's history before the first request.
-const fragment = new URLSearchParams(location.hash.slice(1));
-const linkedToken = fragment.get('token');
-if (linkedToken) {
-  sessionStorage.setItem(STORAGE_KEY, linkedToken);
-  fragment.delete('token');
-  history.replaceState(null, '', location.pathname + location.search + (fragment.size > 0 ? `#${fragment}` : ''));
-}
+import { askForToken, currentToken, forgetToken } from './token.js';
 
 /** A failed request. For an error response it has the server's message. */
 export class RequestError extends Error {
@@ -48,16 +35,18 @@ export function rethrowOwnError(error) {
  */
 export async function request(path, options = {}) {
   for (;;) {
-    const token = sessionStorage.getItem(STORAGE_KEY);
+    const token = currentToken();
     // Behind a proxy without TLS, the server can recognise its own page only by `leasehold-page`.
     const headers = { ...options.headers, 'leasehold-page': 'dashboard', ...(token && { authorization: `Bearer ${token}` }) };
     const response = await fetch(path, { ...options, headers }).catch(throwNoResponse);
     if (response.status === 401) {
-      // Another request may have stored a new token meanwhile.
-      if (token === sessionStorage.getItem(STORAGE_KEY)) {
-        sessionStorage.setItem(STORAGE_KEY, await askForToken(token !== null));
-      }
-      continue;
+      // The token may have changed since this request was sent.
+      if (token !== currentToken()) continue;
+      forgetToken();
+      const hasNewToken = await askForToken(token !== null);
+      // If the user has closed the dialog, a change fails. A read is repeated without a token, which either suffices or
+      // opens the dialog again.
+      if (hasNewToken || !options.method) continue;
     }
     if (!response.ok) {
       const problem = await response.json().catch(() => null);
@@ -67,12 +56,6 @@ export async function request(path, options = {}) {
     document.documentElement.dataset.access = role === 'admin' ? 'full' : 'read-only';
     return response;
   }
-}
-
-/** Asks for a token, and loads the page again with it. */
-export async function enterToken() {
-  sessionStorage.setItem(STORAGE_KEY, await askForToken(false, true));
-  location.reload();
 }
 
 /** @param {string} path @returns {Promise<any>} */

@@ -33,6 +33,7 @@ import { startTerms } from './terms.js';
 import { startTheme } from './theme.js';
 import { batches, batchRow, MAX_RENEWALS, renewalRow, renewals } from './time-series.js';
 import { startTimeline } from './timeline.js';
+import { startToken } from './token.js';
 
 /** Time between two requests of the status, milliseconds. */
 const STATUS_INTERVAL = 1_000;
@@ -151,6 +152,7 @@ function onEvent(event) {
   if (event.event !== 'stored') refreshStatusSoon();
 }
 
+startToken();
 startTheme();
 startTerms();
 startHeadline();

@@ -1,7 +1,6 @@
 // @ts-check
 // Settings of the store, and the creation of tables.
 
-import { enterToken } from './api.js';
 import { cluster } from './cluster.js';
 import { sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
@@ -11,7 +10,6 @@ import { onChange } from './redraw.js';
 const field = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (element(id));
 
 export function startSettings() {
-  element('other-token').onclick = enterToken;
   element('snapshot').onclick = () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot');
   element('create').onsubmit = (event) => {
     event.preventDefault();
