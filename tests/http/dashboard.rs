@@ -1,5 +1,6 @@
 //! The dashboard in a real browser.
 
+mod buttons;
 mod changes;
 mod cluster;
 mod connection;

@@ -111,6 +111,23 @@ impl Browser {
         post(&url, &json!({}));
     }
 
+    /// Double-clicks on an element as slowly as a person, so that a local server can answer between
+    /// the two clicks.
+    pub fn double_click(&self, selector: &str) {
+        let origin = self.value(&format!("document.querySelector('{selector}')"));
+        self.value(&format!(
+            "document.querySelector('{selector}').scrollIntoView({{ block: 'center' }})"
+        ));
+        self.use_mouse(&json!([
+            {"type": "pointerMove", "origin": origin, "x": 0, "y": 0},
+            {"type": "pointerDown", "button": 0},
+            {"type": "pointerUp", "button": 0},
+            {"type": "pause", "duration": 100},
+            {"type": "pointerDown", "button": 0},
+            {"type": "pointerUp", "button": 0},
+        ]));
+    }
+
     /// Clicks with the mouse at a point of the window, in pixels.
     pub fn click_at(&self, x: u64, y: u64) {
         self.use_mouse(&json!([

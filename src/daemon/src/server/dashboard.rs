@@ -61,6 +61,7 @@ const FILES: &[(&str, &str)] = include_files![
         "selection.js"
         "settings.js"
         "staleness.js"
+        "status.js"
         "store-form.js"
         "stream.js"
         "style.css"

@@ -5,20 +5,20 @@
 import { getJson, rethrowOwnError } from './api.js';
 import { startBucketCharts } from './bucket-charts.js';
 import { startCharts } from './chart.js';
-import { cluster, isDriver, isOutage, updateStatus, updateTime } from './cluster.js';
+import { cluster, isDriver, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
 import { startFormats } from './formats.js';
 import { startHeadline } from './headline.js';
 import { addOutage, expireHistory, startHistory } from './history.js';
 import { startHolderChart } from './holder-chart.js';
-import { addHolders, loadHolders } from './holders.js';
+import { loadHolders } from './holders.js';
 import { startLoad } from './load.js';
 import { startMap } from './map.js';
 import { startMarginChart } from './margin-chart.js';
 import { startNodes } from './nodes.js';
 import { startOutages } from './outages.js';
-import { applyEvent, partitions, reload, removeHolder } from './partitions.js';
+import { applyEvent, reload, removeHolder } from './partitions.js';
 import { startPeakDialog } from './peak-dialog.js';
 import { startPeaks } from './peak-marks.js';
 import { startRange } from './range.js';
@@ -26,7 +26,7 @@ import { startRecentOutages } from './recent-outages.js';
 import { notify } from './redraw.js';
 import { startSelection } from './selection.js';
 import { startSettings } from './settings.js';
-import { confirmStatus, expectStatus } from './staleness.js';
+import { refreshStatus } from './status.js';
 import { startStoreForm } from './store-form.js';
 import { followEvents } from './stream.js';
 import { startTerms } from './terms.js';
@@ -34,45 +34,6 @@ import { startTheme } from './theme.js';
 import { batches, batchRow, MAX_RENEWALS, renewalRow, renewals } from './time-series.js';
 import { startTimeline } from './timeline.js';
 import { startToken } from './token.js';
-
-/** Time between two requests of the status, milliseconds. */
-const STATUS_INTERVAL = 1_000;
-/** Time between two requests of the status while partitions are not served. */
-const OUTAGE_STATUS_INTERVAL = 250;
-/**
- * If the number of served partitions changes by more than this between two requests, the page loads all tables. That is
- * faster than the event stream.
- */
-const MAX_STREAMED_CHANGES = 1_000;
-
-let statusTimer = 0;
-let statusRequests = 0;
-
-/** Requests the status now, and then periodically. */
-async function refreshStatus() {
-  clearTimeout(statusTimer);
-  const number = ++statusRequests;
-  expectStatus();
-  try {
-    const status = await getJson('v1/status');
-    confirmStatus();
-    const changes = Math.abs(status.served - (cluster.status?.served ?? 0));
-    const names = (/** @type {typeof cluster.status} */ known) => known?.nodes.map(({ name }) => name).join();
-    const hasNewNodes = cluster.status !== null && names(status) !== names(cluster.status);
-    updateStatus(status);
-    // The map knows a node by its place in the list.
-    if (hasNewNodes) reload();
-    addHolders(status);
-    notify('clock');
-    if (status.groups !== partitions.holders.length || changes > MAX_STREAMED_CHANGES) reload();
-  } catch (error) {
-    rethrowOwnError(error);
-    // The event stream reports lost connections.
-  } finally {
-    const pause = isOutage() ? OUTAGE_STATUS_INTERVAL : STATUS_INTERVAL;
-    if (number === statusRequests) statusTimer = window.setTimeout(refreshStatus, pause);
-  }
-}
 
 /** Returns a function that calls `action` after a delay. Calls during the delay have no effect. @param {() => void} action @param {number} delay */
 function debounce(action, delay) {

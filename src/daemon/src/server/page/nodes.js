@@ -4,7 +4,7 @@
 
 import { cluster, isDriver } from './cluster.js';
 import { holderColour } from './colours.js';
-import { sendCommand } from './commands.js';
+import { onPress, sendCommand } from './commands.js';
 import { create, element, setText, updateList } from './dom.js';
 import { compact, count, duration, plural } from './format.js';
 import { map } from './map.js';
@@ -41,11 +41,10 @@ export function startNodes() {
   createActions();
   selector.onchange = updateNodes;
   onChange(['status'], updateNodes);
-  element('add-node').onsubmit = (event) => {
-    event.preventDefault();
+  onPress(element('add-node-submit'), async () => {
     const name = /** @type {HTMLInputElement} */ (element('node-name')).value.trim();
-    if (name) sendCommand(`Add the node ${name}`, 'PUT', `v1/nodes/${encodeURIComponent(name)}`);
-  };
+    if (name) await sendCommand(`Add the node ${name}`, 'PUT', `v1/nodes/${encodeURIComponent(name)}`);
+  });
 }
 
 function updateNodes() {
@@ -81,7 +80,7 @@ function createDriverRow(i) {
   button.type = 'button';
   button.title = 'Crash the driver, and start it after 5s';
   button.setAttribute('aria-label', `Restart ${name}`);
-  button.onclick = () => operate({ do: 'crash-driver', target: name, down: '5s' });
+  onPress(button, () => operate({ do: 'crash-driver', target: name, down: '5s' }));
   return create('li', 'node', create('b', '', name), create('span', 'state'), button);
 }
 
@@ -119,20 +118,20 @@ function highlightOnHover(item, target) {
 }
 
 function createActions() {
-  const addButton = (/** @type {string} */ kind, /** @type {string} */ text, /** @type {string} */ title, /** @type {() => void} */ send) => {
+  const addButton = (/** @type {string} */ kind, /** @type {string} */ text, /** @type {string} */ title, /** @type {() => Promise<boolean>} */ send) => {
     const button = create('button', kind, text);
     button.type = 'button';
     button.title = title;
-    button.onclick = send;
+    onPress(button, send);
     element('actions').append(button);
   };
   const path = () => `v1/nodes/${encodeURIComponent(selector.value)}`;
   addButton('drain', 'Drain', '', () => {
     const verb = selectedNode()?.membership === 'member' ? 'Drain' : 'Resume';
-    sendCommand(`${verb} ${selector.value}`, 'POST', `${path()}/${verb.toLowerCase()}`);
+    return sendCommand(`${verb} ${selector.value}`, 'POST', `${path()}/${verb.toLowerCase()}`);
   });
   addButton('remove', 'Remove', 'Move the replicas and leases to other nodes, and remove the node', () => {
-    sendCommand(`Remove ${selector.value} from the cluster`, 'DELETE', path());
+    return sendCommand(`Remove ${selector.value} from the cluster`, 'DELETE', path());
   });
   addButton('kill simulated', 'Kill', '', () => operate({ do: selectedNode()?.state === 'down' ? 'start-node' : 'crash-node', node: selector.value }));
   for (const [text, title, field, operation] of FAULTS) {

@@ -3,7 +3,7 @@
 
 import { getJson, rethrowOwnError } from './api.js';
 import { cluster, clusterTime } from './cluster.js';
-import { sendCommand } from './commands.js';
+import { onPress, sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
 import { clock, count, duration } from './format.js';
 import { map } from './map.js';
@@ -37,11 +37,8 @@ export function startSelection() {
     isPinned = partition >= 0;
     select(partition);
   };
-  element('release').onclick = releaseLease;
-  element('drop').onclick = () => {
-    const { kind, id } = locate(map.selected);
-    if (kind === 'table') sendCommand(`Drop table ${id} with all its leases`, 'DELETE', `v1/tables/${id}`);
-  };
+  onPress(element('release'), releaseLease);
+  onPress(element('drop'), dropTable);
   onChange(['tables'], () => {
     select(Math.min(map.selected, partitions.holders.length - 1));
     updateCandidates();
@@ -130,10 +127,15 @@ async function showLease() {
   if (partition === map.selected) setText(element('selected-lease'), text);
 }
 
+async function dropTable() {
+  const { kind, id } = locate(map.selected);
+  if (kind === 'table') await sendCommand(`Drop table ${id} with all its leases`, 'DELETE', `v1/tables/${id}`);
+}
+
 function releaseLease() {
   const { kind, id, number } = locate(map.selected);
   const { value } = /** @type {HTMLSelectElement} */ (element('candidate'));
-  sendCommand(`Move the lease of ${kind}/${id}/${number} to ${value || 'any node'}`, 'POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
+  return sendCommand(`Move the lease of ${kind}/${id}/${number} to ${value || 'any node'}`, 'POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
 }
 
 function updateCandidates() {

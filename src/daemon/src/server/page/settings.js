@@ -2,7 +2,7 @@
 // Settings of the store, and the creation of tables.
 
 import { cluster } from './cluster.js';
-import { sendCommand } from './commands.js';
+import { onPress, sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
 import { count, plural } from './format.js';
 import { onChange } from './redraw.js';
@@ -10,14 +10,13 @@ import { onChange } from './redraw.js';
 const field = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (element(id));
 
 export function startSettings() {
-  element('snapshot').onclick = () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot');
-  element('create').onsubmit = (event) => {
-    event.preventDefault();
+  onPress(element('snapshot'), () => sendCommand('Store a full snapshot', 'POST', 'v1/snapshot'));
+  onPress(element('create-submit'), () => {
     const body = { count: Number(field('create-count').value) };
-    sendCommand(`Create ${plural(body.count, 'table')}`, 'POST', 'v1/tables', body, ({ first, last }) =>
+    return sendCommand(`Create ${plural(body.count, 'table')}`, 'POST', 'v1/tables', body, ({ first, last }) =>
       first === last ? `table ${first} created` : `tables ${first} to ${last} created`,
     );
-  };
+  });
   onChange(['status'], update);
 }
 

@@ -3,7 +3,7 @@
 // the user submits the form and confirms the change.
 
 import { cluster } from './cluster.js';
-import { sendCommand } from './commands.js';
+import { onPress, sendCommand } from './commands.js';
 import { element } from './dom.js';
 import { onChange } from './redraw.js';
 
@@ -14,8 +14,6 @@ const SETTINGS = ['format', 'layout'];
 
 /** The values that the user has chosen, and that the status does not have yet. @type {Map<Setting, string>} */
 const chosen = new Map();
-/** Whether the chosen values are being confirmed or sent. */
-let isSending = false;
 
 const list = (/** @type {Setting} */ setting) => /** @type {HTMLSelectElement} */ (element(setting));
 
@@ -26,12 +24,8 @@ export function startStoreForm() {
       update();
     };
   }
-  const form = element('store');
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    if (chosen.size > 0 && !isSending) send();
-  };
-  form.onkeydown = (event) => {
+  onPress(element('store-apply'), send);
+  element('store').onkeydown = (event) => {
     if (event.key !== 'Escape') return;
     chosen.clear();
     update();
@@ -40,16 +34,11 @@ export function startStoreForm() {
 }
 
 async function send() {
+  if (chosen.size === 0) return;
   const changes = [...chosen].map(([setting, value]) => `the ${setting} ${value}`).join(' and ');
-  isSending = true;
-  try {
-    const isDone = await sendCommand(`Store all further batches in ${changes}`, 'PATCH', 'v1/store', Object.fromEntries(chosen));
-    chosen.clear();
-    // After a change, the lists wait for the next status, because the present one still has the old values.
-    if (!isDone) update();
-  } finally {
-    isSending = false;
-  }
+  await sendCommand(`Store all further batches in ${changes}`, 'PATCH', 'v1/store', Object.fromEntries(chosen));
+  chosen.clear();
+  update();
 }
 
 function update() {
