@@ -8,6 +8,7 @@ mod health;
 mod holders;
 mod peaks;
 mod range;
+mod selection;
 mod token;
 
 use self::cluster::Cluster;

@@ -5,7 +5,7 @@ import { cluster, isOutage, servedBy } from './cluster.js';
 import { colour, holderRgb, rgb } from './colours.js';
 import { element } from './dom.js';
 import { computeLayout, positionOf } from './map-layout.js';
-import { LOST, NO_HOLDER, partitions } from './partitions.js';
+import { indexOf, LOST, NO_HOLDER, partitions } from './partitions.js';
 import { notify, onChange } from './redraw.js';
 
 /** @typedef {import('./map-layout.js').Layout} Layout */
@@ -17,11 +17,14 @@ const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext('2d')
 export const map = {
   /** @type {Layout | null} */
   layout: null,
-  /** Selected partition, or -1. */
-  selected: -1,
+  /** The selected partition. @type {import('./partitions.js').Location | null} */
+  selected: null,
   /** Name of the node whose partitions are highlighted. @type {string | null} */
   node: null,
 };
+
+/** The index of the selected partition, or -1. */
+export const selectedIndex = () => (map.selected ? indexOf(map.selected) : -1);
 
 /** Whether the tables or the size of the map have changed since the last drawing. */
 let isLayoutStale = true;
@@ -45,7 +48,13 @@ function updateLayout() {
   const box = element('map-box').getBoundingClientRect();
   const scale = devicePixelRatio;
   const [width, height] = [Math.floor(box.width * scale), Math.floor(box.height * scale)];
-  if (width < 1 || height < 1 || partitions.tables.length === 0) return;
+  if (partitions.tables.length === 0) {
+    map.layout = null;
+    // Clears the canvas.
+    canvas.width = 0;
+    return;
+  }
+  if (width < 1 || height < 1) return;
   const layout = computeLayout(partitions.starts, width, height, scale);
   map.layout = layout;
   // Clears the canvas, so the caller must draw in the same frame.
@@ -76,7 +85,7 @@ function draw() {
     }
   }
   context.putImageData(image, 0, 0);
-  if (map.selected >= 0) drawSelection(layout, map.selected);
+  if (selectedIndex() >= 0) drawSelection(layout, selectedIndex());
 }
 
 /** A pixel of an image. @param {number[]} colour */

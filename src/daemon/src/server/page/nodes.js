@@ -61,7 +61,7 @@ function updateNodes() {
   element('rows').style.setProperty('--name-width', `clamp(4.7rem, ${longest}ch + 1.5rem, 45%)`);
   element('tiles').style.setProperty('--tile-width', isNumbered ? '5.8rem' : `min(${longest}ch + 5rem, 16rem)`);
   updateActions(nodes);
-  const shown = hasTiles ? [selector.selectedIndex] : nodes.map((_, i) => i);
+  const shown = [...nodes.keys()].filter((i) => !hasTiles || nodes[i].name === selector.value);
   updateList(element('rows'), shown.length, createRow, (item, i) => {
     updateRow(item, nodes[shown[i]], shown[i], status.groups);
   });
@@ -139,26 +139,35 @@ function createActions() {
   }
 }
 
+/**
+ * Lists the nodes. The first one is selected at the start. If the selected node is removed, no other takes its place,
+ * because a click that was meant for the removed node would hit it.
+ * @param {string[]} names
+ */
+function updateSelector(names) {
+  const selected = selector.length === 0 ? names[0] : selector.value;
+  const values = names.includes(selected) ? names : ['', ...names];
+  if (selector.length === values.length && values.every((value, i) => value === selector.options[i].value)) return;
+  selector.replaceChildren(...values.map((value) => new Option(value || 'Select a node', value, false, value === selected)));
+}
+
 /** @param {Node[]} nodes */
 function updateActions(nodes) {
   const actions = element('actions');
-  const node = selectedNode() ?? nodes[0];
-  actions.hidden = !node;
-  if (!node) return;
-  if (selector.length !== nodes.length || nodes.some(({ name }, i) => name !== selector.options[i].value)) {
-    selector.replaceChildren(...nodes.map(({ name }) => new Option(name, name)));
-    selector.value = node.name;
-  }
+  actions.hidden = nodes.length === 0;
+  if (actions.hidden) return;
+  updateSelector(nodes.map(({ name }) => name));
+  const node = selectedNode();
   const part = (/** @type {string} */ kind) => /** @type {HTMLElement} */ (actions.querySelector(kind));
-  const isMember = node.membership === 'member';
+  const isMember = !node || node.membership === 'member';
   setText(part('.drain'), isMember ? 'Drain' : 'Resume');
   part('.drain').title = isMember ? 'Move the leases to other nodes' : 'Give the node leases again';
-  const isDown = node.state === 'down';
+  const isDown = node?.state === 'down';
   setText(part('.kill'), isDown ? 'Start' : 'Kill');
   part('.kill').title = isDown ? 'Start the node with a new id' : 'Crash the node until it is started again';
   for (const button of actions.querySelectorAll('button')) {
-    button.setAttribute('aria-label', `${button.textContent} ${node.name}`);
-    if (button.classList.contains('fault')) button.disabled = isDown;
+    button.setAttribute('aria-label', `${button.textContent} ${selector.value}`);
+    button.disabled = !node || (isDown && button.classList.contains('fault'));
   }
 }
 

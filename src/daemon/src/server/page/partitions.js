@@ -13,6 +13,7 @@ const MAX_PAUSE = 30_000;
 
 /**
  * @typedef {{ kind: string, object_id: number, partition_id: number }} Group
+ * @typedef {{ kind: string, id: number, number: number }} Location names a partition. Its index changes with the tables.
  * @typedef {{ event: string, revision: number, lease: { group: Group, holder_name: string } }} LeaseEvent
  */
 
@@ -107,11 +108,13 @@ export function applyEvent(change) {
   if (changes && changes.length < MAX_CHANGES) changes.push(change);
   if (change.revision <= loadedRevision) return;
   const { group, holder_name: holder } = change.lease;
-  const table = tableIndex.get(`${group.kind}/${group.object_id}`);
-  if (table === undefined) return;
-  const { holders, nodes, starts } = partitions;
-  const partition = starts[table] + group.partition_id;
-  if (partition >= starts[table + 1]) return;
+  const partition = indexOf({ kind: group.kind, id: group.object_id, number: group.partition_id });
+  if (partition < 0) {
+    // If a new table has replaced one of the same size, the status shows no change.
+    if (change.event === 'elected') reload();
+    return;
+  }
+  const { holders, nodes } = partitions;
   if (change.event === 'elected') holders[partition] = nodes.indexOf(holder) & 0xffff;
   else holders[partition] = LOST;
   notify('partitions');
@@ -127,7 +130,15 @@ export function removeHolder(name) {
   if (changes) reload();
 }
 
-/** Table and number of a partition. @param {number} partition index */
+/** The index of a partition, or -1 if it does not exist. @param {Location} location */
+export function indexOf({ kind, id, number }) {
+  const table = tableIndex.get(`${kind}/${id}`);
+  if (table === undefined) return -1;
+  const partition = partitions.starts[table] + number;
+  return partition < partitions.starts[table + 1] ? partition : -1;
+}
+
+/** Table and number of a partition. @param {number} partition index @returns {Location} */
 export function locate(partition) {
   const { starts, tables } = partitions;
   const table = lastAtMost(starts.subarray(0, tables.length), partition);

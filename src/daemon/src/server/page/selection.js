@@ -6,7 +6,7 @@ import { cluster, clusterTime } from './cluster.js';
 import { onPress, sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
 import { clock, count, duration } from './format.js';
-import { map } from './map.js';
+import { map, selectedIndex } from './map.js';
 import { partitionAt, positionOf } from './map-layout.js';
 import { locate, LOST, partitions } from './partitions.js';
 import { notify, onChange } from './redraw.js';
@@ -27,7 +27,7 @@ export function startSelection() {
   };
   canvas.onclick = (event) => {
     const partition = partitionUnder(event);
-    isPinned = partition >= 0 && !(isPinned && partition === map.selected);
+    isPinned = partition >= 0 && !(isPinned && partition === selectedIndex());
     select(partition);
   };
   canvas.onkeydown = (event) => {
@@ -40,7 +40,8 @@ export function startSelection() {
   onPress(element('release'), releaseLease);
   onPress(element('drop'), dropTable);
   onChange(['tables'], () => {
-    select(Math.min(map.selected, partitions.holders.length - 1));
+    // The selection is cleared if its table is gone.
+    if (selectedIndex() < 0) select(-1);
     updateCandidates();
   });
   // Each batch prolongs the lease.
@@ -55,7 +56,8 @@ function partitionUnder(event) {
 
 /** The partition that a key selects. `null` for other keys. @param {string} key */
 function partitionForKey(key) {
-  const { layout, selected } = map;
+  const { layout } = map;
+  const selected = selectedIndex();
   const last = partitions.holders.length - 1;
   if (!layout || last < 0) return null;
   if (key === 'Escape') return selected < 0 ? null : -1;
@@ -87,16 +89,18 @@ function nextWithoutHolder(start) {
 
 /** @param {number} partition index, or -1 */
 function select(partition) {
-  if (partition === map.selected && partition < 0) return;
-  map.selected = partition;
+  if (!map.selected && partition < 0) return;
+  // The layout can be a frame older than the tables.
+  map.selected = partition >= 0 && partition < partitions.holders.length ? locate(partition) : null;
+  isPinned &&= map.selected !== null;
   notify('selection');
-  element('selection').dataset.pinned = String(isPinned && partition >= 0);
-  if (partition < 0) {
+  element('selection').dataset.pinned = String(isPinned);
+  if (!map.selected) {
     setText(element('selected-partition'), '');
     setText(element('selected-lease'), hint);
     return;
   }
-  const { kind, id, number } = locate(partition);
+  const { kind, id, number } = map.selected;
   /** @type {HTMLButtonElement} */ (element('drop')).disabled = kind !== 'table';
   setText(element('selected-partition'), `${kind} ${id}, partition ${count(number)}`);
   setText(element('selected-lease'), partitions.nodes[partitions.holders[partition]] ?? 'no leaseholder');
@@ -106,9 +110,9 @@ function select(partition) {
 
 /** Requests and describes the lease. The map contains only its holder. */
 async function showLease() {
-  const partition = map.selected;
-  if (partition < 0) return;
-  const { kind, id, number } = locate(partition);
+  const { selected } = map;
+  if (!selected) return;
+  const { kind, id, number } = selected;
   let text;
   try {
     const { state, lease, time } = await getJson(`v1/leases/${kind}/${id}/${number}`);
@@ -124,22 +128,25 @@ async function showLease() {
     if (error.status !== 404) return;
     text = `no lease at ${clock(clusterTime())}`;
   }
-  if (partition === map.selected) setText(element('selected-lease'), text);
+  if (selected === map.selected) setText(element('selected-lease'), text);
 }
 
 async function dropTable() {
-  const { kind, id } = locate(map.selected);
-  if (kind === 'table') await sendCommand(`Drop table ${id} with all its leases`, 'DELETE', `v1/tables/${id}`);
+  if (map.selected?.kind !== 'table') return;
+  const { id } = map.selected;
+  await sendCommand(`Drop table ${id} with all its leases`, 'DELETE', `v1/tables/${id}`);
 }
 
-function releaseLease() {
-  const { kind, id, number } = locate(map.selected);
+async function releaseLease() {
+  if (!map.selected) return;
+  const { kind, id, number } = map.selected;
   const { value } = /** @type {HTMLSelectElement} */ (element('candidate'));
-  return sendCommand(`Move the lease of ${kind}/${id}/${number} to ${value || 'any node'}`, 'POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
+  await sendCommand(`Move the lease of ${kind}/${id}/${number} to ${value || 'any node'}`, 'POST', `v1/leases/${kind}/${id}/${number}/stop`, value ? { candidate: value } : {});
 }
 
 function updateCandidates() {
   const list = /** @type {HTMLSelectElement} */ (element('candidate'));
   if ([...list.options].map(({ value }) => value).join() === ['', ...partitions.nodes].join()) return;
-  list.replaceChildren(new Option('any node', ''), ...partitions.nodes.map((name) => new Option(name)));
+  const options = partitions.nodes.map((name) => new Option(name, name, false, name === list.value));
+  list.replaceChildren(new Option('any node', ''), ...options);
 }
