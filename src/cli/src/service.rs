@@ -139,6 +139,7 @@ impl ServiceArgs {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             command: command.to_owned(),
             pid: std::process::id(),
+            start_id: format!("{:016x}", random_seed()),
             url: context.url.clone(),
             store: self.store.name().to_owned(),
             data: self.directory().map(|data| data.display().to_string()),

@@ -18,6 +18,10 @@ pub struct Status {
     pub version: String,
     /// Process id.
     pub pid: u32,
+    /// A random text that is new with each start of the process. In a container, `pid` is not.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub start_id: String,
     /// URL of the server.
     pub url: String,
     /// Why the cluster is degraded, if it is.

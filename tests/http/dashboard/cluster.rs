@@ -11,6 +11,8 @@ use crate::client::{call, get};
 use crate::support::command::run_command;
 use crate::support::{program, wait_for_instance};
 
+const ANY_PORT: &str = "127.0.0.1:0";
+
 /// A simulated cluster with 40 tables.
 pub struct Cluster {
     process: RunningProcess,
@@ -27,7 +29,7 @@ impl Cluster {
     /// continues it in another process, with `arguments`.
     pub fn start_after(past: &[&str], arguments: &[&str]) -> Self {
         let folder = TempDir::new().unwrap();
-        let mut first = run(&folder.path().join("data"));
+        let mut first = run(ANY_PORT, &folder.path().join("data"));
         run_command(first.args(["--speed", "max"]).args(past)).expect_code(0);
         Self::start_in(folder, arguments)
     }
@@ -44,9 +46,20 @@ impl Cluster {
         Self::start_after(past.as_flattened(), &[])
     }
 
+    /// Ends the process, and starts a new cluster at the same address.
+    pub fn replace(self, arguments: &[&str]) -> Self {
+        drop(self.process);
+        let address = self.url.trim_start_matches("http://");
+        Self::start_at(address, TempDir::new().unwrap(), arguments)
+    }
+
     fn start_in(folder: TempDir, arguments: &[&str]) -> Self {
+        Self::start_at(ANY_PORT, folder, arguments)
+    }
+
+    fn start_at(address: &str, folder: TempDir, arguments: &[&str]) -> Self {
         let data = folder.path().join("data");
-        let mut process = run(&data)
+        let mut process = run(address, &data)
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -97,10 +110,10 @@ impl Cluster {
     }
 }
 
-fn run(data: &Path) -> Command {
+fn run(address: &str, data: &Path) -> Command {
     let mut command = program();
     command
-        .args(["run", "--listen", "127.0.0.1:0", "--tables", "40", "--data"])
+        .args(["run", "--listen", address, "--tables", "40", "--data"])
         .arg(data);
     command
 }

@@ -1,6 +1,6 @@
 //! What the page shows before it has connected, and when the server changes.
 
-use super::{Cluster, is_visible, wait_for_text};
+use super::{Cluster, is_visible, text_of, wait_for_text};
 use crate::support::browser::Browser;
 
 /// Holds back each request that begins with one of `heldPaths`, until the test removes that path.
@@ -33,4 +33,25 @@ fn page_states_nothing_that_it_does_not_know_yet() {
     let claims = "document.body.innerText.match(/open to other machines|Balancing is off/)";
     assert!(browser.value(claims).is_null());
     assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn open_tab_shows_only_the_new_cluster_at_its_address() {
+    let browser = Browser::open();
+    let cluster = Cluster::start(&["--store-faults", "latency=2100ms"]);
+    browser.visit(&cluster.url);
+    wait_for_text(&browser, "margins-now", "^Not safe");
+    cluster.send(
+        "POST",
+        "/v1/operations",
+        r#"{"do": "crash-node", "node": "node2"}"#,
+    );
+    wait_for_text(&browser, "events", "crash-node node2");
+
+    let _cluster = cluster.replace(&["--nodes", "5", "--lease-interval", "20s"]);
+    wait_for_text(&browser, "health-details", "^5 nodes, 40 tables$");
+    wait_for_text(&browser, "events", "leases changed");
+    assert!(!text_of(&browser, "events").contains("crash-node"));
+    wait_for_text(&browser, "margins-now", "^Safe: ");
 }

@@ -8,7 +8,7 @@ import { notify } from './redraw.js';
  *   can_take_leases: boolean,
  *   membership: 'member' | 'joining' | 'draining' | 'removing' | 'replaced' | 'forgotten', kept?: { count: number }, trusted_in_ms?: number, starts: number, clock_ahead_ms: number }} NodeStatus
  * @typedef {{ from: number, to: number | null, groups: number, longest_ms: number, is_upper_bound: boolean }} Outage
- * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
+ * @typedef {{ error: string | null, start_id: string, cluster?: object, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
  *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null,
@@ -42,13 +42,17 @@ export const cluster = {
 
 let statusReceivedAt = 0;
 
+/**
+ * What the data of the page belongs to. A real cluster outlasts its driver. A simulated one has no id, so each process
+ * counts as another cluster. Another release can have another page.
+ * @param {Status} status
+ */
+const sourceOf = (status) => JSON.stringify([status.version, status.cluster ?? status.start_id]);
+
 /** @param {Status} status */
 export function updateStatus(status) {
   const previous = cluster.status;
-  // The server has restarted with another release, whose page may differ, or with another cluster.
-  if (previous && status.pid !== previous.pid) {
-    if (status.version !== previous.version || status.time < previous.time) location.reload();
-  }
+  if (previous && sourceOf(status) !== sourceOf(previous)) return location.reload();
   const now = performance.now();
   if (status.speed !== 'max') cluster.speed = Number(status.speed);
   else if (previous && status.time > previous.time) {

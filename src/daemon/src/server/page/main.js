@@ -142,8 +142,8 @@ followEvents({
   onOpen() {
     cluster.connection = { state: 'live', since: Date.now(), retryAt: 0, reason: '' };
     notify('connection');
-    // A request that was sent over the broken connection may never get an answer.
-    if (cluster.staleSince !== null) refreshStatus();
+    // Another server may have the address now, and a request over the broken connection may never get an answer.
+    refreshStatus();
     loadRecent();
   },
   onClose(retryAt, reason) {

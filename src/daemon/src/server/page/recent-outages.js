@@ -27,7 +27,7 @@ export function startRecentOutages() {
 async function loadIfChanged() {
   const { status } = cluster;
   if (!status || isLoading) return;
-  const state = [status.pid, status.outages, status.open_outages, status.outage?.from, status.outage?.to].join();
+  const state = [status.start_id, status.outages, status.open_outages, status.outage?.from, status.outage?.to].join();
   // A standby driver gets no event when the active one records an outage, or its end.
   const isSettled = status.outage?.to !== null && outages.every((outage) => outage.to_ms !== null);
   if (state === loadedFor && isSettled) return;
