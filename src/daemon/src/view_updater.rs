@@ -773,15 +773,19 @@ impl ViewUpdater {
         status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
     }
 
-    /// The error for the status if no group is served. `None` if some groups are served, or while a
-    /// simulation grants its first leases.
+    /// The error for the status if no group is served. `None` if some groups are served, if there
+    /// are none, or while a simulation grants its first leases.
     fn serving_error(
         &self,
         status: &Status,
         cluster: &dyn StateMachine,
         unserved_since: Option<LocalTime>,
     ) -> Option<String> {
-        if status.groups > 0 && status.without_candidate == status.groups {
+        // The leases of the last dropped table expire, but no partition needs them.
+        if status.groups == 0 {
+            return None;
+        }
+        if status.without_candidate == status.groups {
             let has_wrong_clock = status
                 .nodes
                 .iter()
@@ -802,7 +806,7 @@ impl ViewUpdater {
             "all leases have expired"
         } else if status.served + status.unknown == 0 && (is_interrupted || is_overdue) {
             "no partition is served"
-        } else if status.served == 0 && status.groups > 0 && !cluster.is_simulated() {
+        } else if status.served == 0 && !cluster.is_simulated() {
             "no connected node serves a partition"
         } else {
             return None;
