@@ -343,7 +343,6 @@ impl ServiceContext {
         let thread = std::thread::spawn(move || {
             let result = event_loop.run(&commands).map(|()| Caveats {
                 unstored_outages: event_loop.unstored_outages(),
-                broken_assumptions: event_loop.broken_assumptions(),
                 check_command,
                 is_continued,
             });

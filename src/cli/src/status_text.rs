@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::status::{FormatMeasurement, Status};
+use leasehold_daemon::warnings::{Warning, warnings};
 use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::sizes::{ByFormat, SizeSummary};
@@ -20,6 +21,9 @@ use crate::output::{
     rounded_micros, short_duration, wrapped_text,
 };
 use crate::stored_text::describe_stored;
+
+/// Maximum width of a status line, characters.
+const LINE_WIDTH: usize = 80;
 
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
@@ -55,7 +59,7 @@ pub(crate) fn lease_line(status: &Status) -> String {
     }
 }
 
-/// The lines below the [`lease_line`], each of at most 80 columns: why new leases wait, what is
+/// The lines below the [`lease_line`], each of at most 80 columns: the warnings, what is
 /// stored, the times of a batch, and the progress of a run that ends after `run_for` of cluster
 /// time.
 pub(crate) fn detail_lines(
@@ -64,17 +68,7 @@ pub(crate) fn detail_lines(
     position: Position,
     omitted_warnings: u64,
 ) -> String {
-    let mut lines = Vec::new();
-    if status.served < status.groups
-        && let Some(wait) = &status.lease_wait
-    {
-        lines.push(wait.clone());
-    }
-    if status.compaction_warning.is_some() {
-        lines.push(
-            "etcd's history is not compacted, or too rarely: the log says what to do".to_owned(),
-        );
-    }
+    let mut lines: Vec<_> = warnings(status).into_iter().map(warning_line).collect();
     if status.total_stored_bytes > 0 {
         lines.push(format!(
             "stored {} instead of {} · {}",
@@ -98,6 +92,15 @@ pub(crate) fn detail_lines(
         ));
     }
     lines.join("\n")
+}
+
+/// A warning, with its details if they fit into the line.
+fn warning_line(warning: Warning) -> String {
+    let line = warning
+        .details
+        .map(|details| format!("{}: {details}", warning.summary));
+    line.filter(|line| line.len() <= LINE_WIDTH)
+        .unwrap_or(warning.summary)
 }
 
 /// The median times to encode and to store a batch, as the end of a sentence. `None` if no batch
@@ -189,8 +192,6 @@ fn elapsed(status: &Status) -> String {
 pub(crate) struct Caveats {
     /// Number of outages that the summary counts, but that the store does not have.
     pub unstored_outages: u64,
-    /// The assumptions of the safety argument that a simulation has broken.
-    pub broken_assumptions: Vec<String>,
     /// The command with which `check` simulates the same scenario.
     pub check_command: String,
     /// Whether the store also has batches from before this run.
@@ -218,15 +219,15 @@ impl Caveats {
 
     /// A warning that the run broke an assumption of the protocol, preceded by an empty line. Empty
     /// if it broke none.
-    fn describe_broken_assumptions(&self) -> String {
-        if self.broken_assumptions.is_empty() {
+    fn describe_broken_assumptions(&self, status: &Status) -> String {
+        if status.broken_assumptions.is_empty() {
             return String::new();
         }
         let warning = wrapped_text(&format!(
             "This run broke an assumption of the protocol: {}. Two nodes may have served the same \
              partition, and `run` does not check that. To find out, run the following command, and \
              add any faults that you have injected over HTTP with --do:",
-            self.broken_assumptions.join("; ")
+            status.broken_assumptions.join("; ")
         ));
         format!("\n\n{warning}\n  {}", self.check_command)
     }
@@ -240,8 +241,8 @@ pub(crate) fn summary(
     caveats: &Caveats,
 ) -> String {
     format!(
-        "{}{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
-        describe_worst_problem(status, caveats),
+        "{}{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}{}",
+        describe_worst_problem(status),
         describe_result(status, stored, caveats.is_continued),
         elapsed(status),
         describe_real_time(status),
@@ -250,10 +251,11 @@ pub(crate) fn summary(
         counted(status.groups, "partition"),
         describe_outages(status),
         caveats.describe_unstored_outages(status),
+        describe_lowest_margin(status),
         describe_misread_batches(status),
         describe_formats(status, stored),
         describe_commits(status),
-        caveats.describe_broken_assumptions(),
+        caveats.describe_broken_assumptions(status),
     )
 }
 
@@ -277,7 +279,8 @@ pub(crate) fn summary_json(
         "open_outages": status.open_outages,
         "longest_outage_ms": longest_outage(status).millis(),
         "unstored_outages": caveats.unstored_outages,
-        "broken_assumptions": caveats.broken_assumptions,
+        "broken_assumptions": status.broken_assumptions,
+        "lowest_margin_ms": status.lowest_margin_ms,
         "misread_batches": status.misread_batches,
         "format_sample": status.format_sample,
         "commit_times": status.commit_times,
@@ -286,8 +289,8 @@ pub(crate) fn summary_json(
 
 /// A warning with which the summary begins if the run may have been unsafe, or ended during an
 /// outage. Otherwise empty, so that the summary begins with the stored bytes.
-fn describe_worst_problem(status: &Status, caveats: &Caveats) -> &'static str {
-    if !caveats.broken_assumptions.is_empty() {
+fn describe_worst_problem(status: &Status) -> &'static str {
+    if !status.broken_assumptions.is_empty() {
         "This run may have been UNSAFE, because it broke an assumption of the protocol.\n\n"
     } else if status.open_outages > 0 {
         "The run ended during an outage, with partitions NOT SERVED.\n\n"
@@ -404,6 +407,17 @@ fn describe_commits(status: &Status) -> String {
     text
 }
 
+/// A warning on a new line if a renewal had no margin. Otherwise empty.
+fn describe_lowest_margin(status: &Status) -> String {
+    match status.lowest_margin_ms {
+        Some(margin) if margin <= 0 => format!(
+            "\nThe margin was not safe: a renewal was stored {} too late.",
+            short_duration(Duration::from_millis(margin.unsigned_abs()))
+        ),
+        _ => String::new(),
+    }
+}
+
 /// A warning if Ignite would have read wrong holders. Otherwise empty.
 fn describe_misread_batches(status: &Status) -> String {
     if status.misread_batches == 0 {
@@ -498,6 +512,7 @@ mod tests {
             total_stored_bytes: 100_000_000,
             total_naive_bytes: 177_920_194_000_000,
             format_sample: Some(sample),
+            lowest_margin_ms: Some(-86_400_000),
             commit_times: Some(CommitTimes {
                 commits: 1_036_800,
                 encode_us: Percentiles {
@@ -522,18 +537,21 @@ mod tests {
         };
         let caveats = Caveats {
             unstored_outages: 1_000_000,
-            broken_assumptions: vec!["an assumption ".repeat(9)],
             check_command: "leasehold check steady".to_owned(),
             is_continued: true,
         };
+        let unsafe_status = Status {
+            broken_assumptions: vec!["an assumption ".repeat(9)],
+            ..status.clone()
+        };
         for text in [
             detail_lines(&status, None, Position::default(), 12),
-            summary(&status, &stored, Position::default(), &caveats),
+            summary(&unsafe_status, &stored, Position::default(), &caveats),
         ] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
             assert!(text.contains(commit) && text.contains("35 ms"), "{text}");
-            let warning = describe_worst_problem(&status, &caveats);
+            let warning = describe_worst_problem(&unsafe_status);
             let first = text.trim_start_matches(warning).lines().next().unwrap();
             assert!(
                 text.contains("100.00 MB") && first.contains("1,780,000× smaller"),
@@ -542,6 +560,28 @@ mod tests {
         }
         let tail = "percentiles were 457 µs and 1.9 s.\nThe time to store includes simulated";
         assert!(describe_commits(&status).contains(tail));
+    }
+
+    #[test]
+    fn each_warning_has_a_status_line() {
+        let status = Status {
+            groups: 25,
+            leases: 25,
+            margin_ms: Some(-102),
+            lowest_margin_ms: Some(-102),
+            lease_wait: Some("new leases wait".to_owned()),
+            compaction_warning: Some("a cause ".repeat(12)),
+            misread_batches: 1,
+            broken_assumptions: vec!["an assumption".to_owned()],
+            ..Status::default()
+        };
+        let text = detail_lines(&status, None, Position::default(), 0);
+        output::assert_fits_80_columns(&text);
+        assert_eq!(text.lines().count(), 5, "{text}");
+        for (line, warning) in text.lines().zip(warnings(&status)) {
+            assert!(line.starts_with(&warning.summary), "{line}");
+        }
+        assert!(describe_lowest_margin(&status).ends_with(" 102ms too late."));
     }
 
     #[test]

@@ -149,11 +149,6 @@ impl EventLoop {
         self.run_for
     }
 
-    /// Describes the assumptions of the safety argument that the run has broken.
-    pub fn broken_assumptions(&self) -> Vec<String> {
-        self.machine.broken_assumptions()
-    }
-
     /// The number of shown outages that the store does not have. Call it after [`run`](Self::run).
     /// May block.
     pub fn unstored_outages(&self) -> u64 {

@@ -14,6 +14,7 @@
 //!   [`view`], the `metrics` and the log;
 //! * the view holds the [`status`], the `timeline`, the [`node_loads`] and the [`history_pins`],
 //!   and sends each [`live_event`] to its subscribers;
+//! * [`warnings`] derives from the status what the terminal and the dashboard warn of;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
 //! * [`format_sampler`] measures the present leases in three formats;
 //! * [`node_client`] calls the HTTP API of nodes.
@@ -51,5 +52,6 @@ pub mod store_client;
 mod timeline;
 pub mod view;
 mod view_updater;
+pub mod warnings;
 
 pub use crate::error::DaemonError;

@@ -133,6 +133,16 @@ pub struct Status {
     /// when the renewal was stored, minus the maximum clock skew. The model `ignite-3` also
     /// subtracts `clock-skew`.
     pub margin_ms: Option<i64>,
+    /// The lowest margin of all renewals, milliseconds.
+    pub lowest_margin_ms: Option<i64>,
+    /// If the next renewal is late: the margin that it would have if it were stored now,
+    /// milliseconds. It is late when the leases have less than a quarter of the lease interval
+    /// left. Leases that end as planned, such as those of a dropped table, need no renewal.
+    pub overdue_margin_ms: Option<i64>,
+    /// The assumptions of the safety argument that a simulation has broken.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub broken_assumptions: Vec<String>,
     /// `run` for a simulated cluster, `driver` for the driver of node processes.
     #[schemars(extend("enum" = ["run", "driver"]))]
     pub command: String,

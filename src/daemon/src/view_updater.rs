@@ -18,7 +18,7 @@ use leasehold_format::model::diff::{
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::{GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::members::MemberState;
@@ -608,8 +608,11 @@ impl ViewUpdater {
                 if !row.is_delta() {
                     status.snapshots += 1;
                 }
-                status.margin_ms =
-                    renewal.map_or(status.margin_ms, |renewal| Some(renewal.margin_ms));
+                if let Some(Renewal { margin_ms, .. }) = renewal {
+                    status.margin_ms = Some(margin_ms);
+                    let lowest = status.lowest_margin_ms.unwrap_or(margin_ms);
+                    status.lowest_margin_ms = Some(lowest.min(margin_ms));
+                }
             });
             if self.view.has_subscribers() {
                 self.view
@@ -745,9 +748,13 @@ impl ViewUpdater {
             status.revision = update.revision;
             status.leases = update.batch.len() as u64;
             held = held_at(&update.batch, status.cluster_time());
+            status.overdue_margin_ms =
+                overdue_margin(cluster, &update.batch, status.cluster_time())
+                    .map(SignedDuration::millis);
         }
         let held = held.as_ref().unwrap_or(&self.accepted);
         status.accepted = held.values().sum();
+        status.broken_assumptions = cluster.broken_assumptions();
         status.error = None;
         let unserved_since = cluster.write_status(status, held);
         if !self.has_served_all && status.groups > 0 && status.served == status.groups {
@@ -886,6 +893,30 @@ fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &Lea
         |change: &&LeaseChange| change.new.is_some() && start(&change.new) != start(&change.old);
     let granted = update.changes.iter().filter(is_grant).count();
     metrics.granted.inc_by(granted as u64);
+}
+
+/// The margin of a renewal at `time`, if one is overdue: half of the time for it has passed, and
+/// some lease needs it.
+fn overdue_margin(
+    cluster: &dyn StateMachine,
+    batch: &LeaseBatch,
+    time: ClusterTime,
+) -> Option<SignedDuration> {
+    let limit = time + cluster.cluster_settings().timings.due_within() / 2;
+    // The leases that are renewed have the latest expiration. Those of a lost node expire earlier.
+    let mut latest = None;
+    for row in batch.rows().iter().filter(|row| row.is_accepted()) {
+        let expiration = row.expiration(batch.common_expiration()).time();
+        // Normally the first lease ends the search.
+        if expiration >= limit {
+            return None;
+        }
+        latest = latest.max(Some(expiration));
+    }
+    let left = latest?.signed_duration_since(time);
+    let mut leases = batch.owned_leases();
+    let is_needed = leases.any(|lease| lease.accepted && !cluster.is_planned_end(&lease));
+    is_needed.then(|| cluster.margin(left))
 }
 
 /// Counts the accepted leases of each holder that are still valid at `time`. Returns `None` if no

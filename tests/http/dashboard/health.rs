@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use leasehold_daemon::status::{DriverState, Status};
 use serde_json::json;
 
 use super::holders::OUTAGE_PIXELS;
-use super::{Cluster, text, text_of, wait_for_text};
+use super::{Cluster, assert_fits_on_a_phone, text, text_of, wait_for_text};
+use crate::client::get;
 use crate::support::browser::Browser;
+use crate::support::server::serve_simulation;
 use crate::support::stall::repeat_if_stalled;
 
 #[test]
@@ -139,4 +142,63 @@ fn page_of_a_stopped_process_is_stale_within_10_seconds() {
         assert!(title.starts_with("Stale since "), "{title}");
     });
     browser.wait(&is_healthy);
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn banner_has_the_error_and_each_warning_of_the_status() {
+    let browser = Browser::open();
+    let server = serve_simulation(60);
+    server.view.update_status(|status| {
+        status.groups = 25;
+        status.leases = 25;
+        status.margin_ms = Some(-102);
+        status.lease_wait = Some("new leases <b>wait</b>".to_owned());
+        status.compaction_warning = Some("the user lacks the role root".to_owned());
+        status.misread_batches = 1;
+        status.broken_assumptions = vec!["clocks differ by 1s".to_owned()];
+    });
+    browser.visit(&server.url);
+    // Each change adds to the earlier ones, and gives the banner another title or another warning.
+    let changes: [fn(&mut Status); 8] = [
+        |status| status.served = 25,
+        |status| status.drivers = vec![DriverState::Active],
+        |status| status.overdue_margin_ms = Some(300),
+        |status| status.served = 20,
+        |status| status.error = Some("the disk is full".to_owned()),
+        |status| status.without_candidate = 5,
+        |status| status.unknown = 2,
+        |status| status.command = "driver".to_owned(),
+    ];
+    for change in changes {
+        server.view.update_status(|status| {
+            change(status);
+            status.revision += 1;
+        });
+        let status = get(&server.url, "/v1/status");
+        wait_for_text(
+            &browser,
+            "clock",
+            &format!("^Revision {} ", status["revision"]),
+        );
+        let warnings = status["warnings"].as_array().unwrap();
+        assert!(warnings.len() >= 4, "{warnings:?}");
+        let texts = warnings
+            .iter()
+            .flat_map(|warning| [&warning["summary"], &warning["details"]]);
+        for text in texts
+            .chain([&status["error"]])
+            .filter(|text| !text.is_null())
+        {
+            browser.wait(&format!(
+                "document.querySelector('.health').innerText.toLowerCase().includes({text}.toLowerCase())"
+            ));
+        }
+        assert_ne!(
+            browser.value("document.documentElement.dataset.level"),
+            "good"
+        );
+    }
+    assert_fits_on_a_phone(&browser);
+    assert_eq!(browser.errors(), [""; 0]);
 }

@@ -36,7 +36,6 @@ use crate::server::memory::{self, Accounted, MemoryBudget};
 use crate::server::openapi::{self, RouteMethod, reference};
 use crate::server::probes::Probe;
 use crate::server::{dashboard, metrics};
-use crate::status::Status;
 use crate::view::View;
 
 /// Largest request body, bytes. Some routes have their own limit.
@@ -133,7 +132,7 @@ fn reading() -> Vec<RouteMethod> {
             .media("Success", &["application/json"]),
         RouteMethod::get("/v1/status", status::status)
             .summary("status", "Status of the server and the cluster")
-            .returns::<Status>(),
+            .returns::<status::StatusResponse>(),
         RouteMethod::get("/v1/scenario", status::scenario)
             .summary("scenario", "Scenario with the current settings")
             .details("The format is that of scenario files, see docs/SCENARIOS.md.")

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
@@ -22,13 +22,27 @@ use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, Json, NoParameters, Query};
 use crate::server::probes::Probe;
 use crate::status::Status;
+use crate::warnings::{Warning, warnings};
 
 /// Number of renewals that `GET /v1/renewals` returns without `last`.
 const DEFAULT_RENEWALS: usize = 100;
 
+/// The status of the daemon. Counts and totals start with the process.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Status")]
+pub(crate) struct StatusResponse {
+    #[serde(flatten)]
+    status: Status,
+    /// The problems besides `error` that the terminal and the dashboard show, the most urgent
+    /// first.
+    warnings: Vec<Warning>,
+}
+
 /// `GET /v1/status`
-pub(crate) async fn status(State(app): State<App>) -> Json<Status> {
-    Json(app.view.status())
+pub(crate) async fn status(State(app): State<App>) -> Json<StatusResponse> {
+    let status = app.view.status();
+    let warnings = warnings(&status);
+    Json(StatusResponse { status, warnings })
 }
 
 /// `GET /healthz`

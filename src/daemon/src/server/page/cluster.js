@@ -8,15 +8,16 @@ import { notify } from './redraw.js';
  *   can_take_leases: boolean,
  *   membership: 'member' | 'joining' | 'draining' | 'removing' | 'replaced' | 'forgotten', kept?: { count: number }, trusted_in_ms?: number, starts: number, clock_ahead_ms: number }} NodeStatus
  * @typedef {{ from: number, to: number | null, groups: number, longest_ms: number, is_upper_bound: boolean }} Outage
+ * @typedef {{ summary: string, details: string | null, is_critical: boolean }} Warning
  * @typedef {{ error: string | null, start_id: string, cluster?: object, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
  *   first_all_served: object | null, served: number, unknown: number, outage: Outage | null,
- *   outages: number, open_outages: number, without_candidate: number, lease_wait: string | null,
- *   compaction_warning: string | null,
+ *   outages: number, open_outages: number, without_candidate: number, store_error: string | null,
+ *   warnings: Warning[], broken_assumptions: string[],
  *   format_sample: import('./formats.js').FormatSample | null, assumed_starts: { max_age_ms: number } | null,
  *   commit_times: import('./formats.js').CommitTimes | null,
- *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
+ *   overdue_margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status
  */
 

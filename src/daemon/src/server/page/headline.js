@@ -2,12 +2,11 @@
 // The headline: how much the stored batches save, and the health of the cluster.
 
 import { cluster, clusterTime, isDriver, isOutage } from './cluster.js';
-import { element, setText } from './dom.js';
+import { create, element, setText, updateList } from './dom.js';
 import { bytes, clock, comparison, count, dateAndClock, duration, plural, seconds, sentence } from './format.js';
 import { loaded } from './history.js';
 import { unservedPeriods } from './recent-outages.js';
 import { onChange } from './redraw.js';
-import { timeLeftNow } from './time-left.js';
 
 /** The headline mentions an outage for this long after its end, milliseconds of cluster time. */
 const RECENT = 300_000;
@@ -68,8 +67,23 @@ function updateHealth() {
   document.documentElement.dataset.outdated = String(isOutdated());
   setText(element('health'), title);
   setText(element('health-details'), details);
+  const problems = furtherProblems(`${title} ${details}`);
+  updateList(element('problems'), problems.length, () => create('li'), (item, i) => setText(item, problems[i]));
   const pageTitle = `${level === 'good' ? '' : `${title} · `}leasehold`;
   if (document.title !== pageTitle) document.title = pageTitle;
+}
+
+/**
+ * The problems of the status that the summary does not mention, so that no problem hides another one.
+ * @param {string} summary its whole text
+ */
+function furtherProblems(summary) {
+  const { status } = cluster;
+  if (!status || isOutdated()) return [];
+  const warnings = status.warnings.map((warning) => [warning.summary, warning.details]);
+  const problems = [[status.error], [status.store_error === status.error ? null : status.store_error], ...warnings, [describeFailedNodes(status.nodes)]];
+  const isMissing = (/** @type {string | null} */ text) => text && !summary.toLowerCase().includes(text.toLowerCase());
+  return problems.filter((texts) => texts.some(isMissing)).map((texts) => texts.filter(Boolean).join(': '));
 }
 
 /** The most severe problem, or that there is none. @returns {Summary} */
@@ -93,7 +107,7 @@ function summarize() {
   const nodes = describeFailedNodes(status.nodes);
   const error = sentence(status.error ?? '');
   if (isDriver() && status.nodes.length === 0) {
-    return { level: 'busy', title: 'Waiting for nodes', details: 'Start them with “leasehold node --name NAME --driver URL”' };
+    return { level: status.store_error ? 'bad' : 'busy', title: 'Waiting for nodes', details: 'Start them with “leasehold node --name NAME --driver URL”' };
   }
   if (unknown > 0) {
     const missing = groups - served - unknown;
@@ -108,34 +122,25 @@ function summarize() {
   const lost = status.without_candidate;
   if (isOutage() || lost > 0) {
     const title = `${plural(groups - served, 'partition')} not served`;
-    const reasons = [error, overlap, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes, status.lease_wait];
-    return { level: 'bad', title, details: reasons.filter(Boolean).join('; ') || 'New leases are being granted' };
+    const reasons = [error, overlap, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes];
+    const progress = status.warnings.length > 0 ? '' : 'New leases are being granted';
+    return { level: 'bad', title, details: reasons.filter(Boolean).join('; ') || progress };
   }
   if (error) return { level: 'bad', title: error, details: `${plural(served, 'partition')} still served` };
-  if (served < groups) {
+  const [warning] = status.warnings;
+  if (served < groups && !warning?.is_critical) {
     const details = `${count(served)} of ${plural(groups, 'partition')} served${nodes && `; ${nodes}`}`;
     return { level: 'busy', title: status.first_all_served ? 'Granting leases' : 'Granting the first leases', details };
   }
-  // A driver lists only itself.
-  if (!isDriver() && !status.drivers.includes('active')) {
-    return { level: 'bad', title: 'Leases are not renewed', details: 'no placement driver is active' };
+  const share = groups === 0 ? 'No partitions' : `${served < groups ? `${count(served)} of` : 'All'} ${plural(groups, 'partition')} served`;
+  if (warning) {
+    const details = `${warning.details ? `${sentence(warning.details).replace(/\.$/, '')}. ` : ''}${share}${describeRecentOutages(status)}`;
+    return { level: warning.is_critical ? 'bad' : 'warn', title: sentence(warning.summary), details };
   }
-  const [left, margin] = [timeLeftNow(), status.margin_ms];
-  if (left < cluster.timings.lease_interval_ms / 4) {
-    return { level: 'warn', title: 'The renewal of the leases is late', details: `${duration(Math.max(0, left))} left` };
-  }
-  if (margin !== null && margin <= 0) {
-    return { level: 'warn', title: 'The last renewal was late', details: 'It had no margin' };
-  }
-  if (status.compaction_warning) {
-    return { level: 'warn', title: 'etcd is filling up with history', details: status.compaction_warning };
-  }
-  if (groups === 0) return { level: 'good', title: 'No partitions', details: plural(status.nodes.length, 'node') };
-  const all = `All ${plural(groups, 'partition')} served`;
   const last = describeRecentOutages(status);
-  if (nodes) return { level: 'warn', title: nodes, details: all + last };
+  if (nodes) return { level: 'warn', title: nodes, details: share + last };
   const details = `${plural(status.nodes.length, 'node')}, ${plural(status.tables, 'table')}${last}`;
-  return { level: 'good', title: all, details };
+  return { level: 'good', title: share, details };
 }
 
 /** A sentence to append about the outages that have ended recently, if any. @param {import('./cluster.js').Status} status */
