@@ -6,6 +6,7 @@ mod cluster;
 mod connection;
 mod health;
 mod holders;
+mod margin;
 mod peaks;
 mod range;
 mod selection;

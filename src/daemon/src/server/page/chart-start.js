@@ -48,7 +48,7 @@ export function addStartNote(box, currentStart) {
 }
 
 /** Whether the shown range has batches from before the start of a chart. @param {Start} start */
-function hidesPast({ time }) {
+export function hidesPast({ time }) {
   const firstBatch = loaded.sizes?.summary.first_time ?? Infinity;
   return Math.max(firstBatch, recentRange().from) < time;
 }

@@ -33,10 +33,8 @@ export const cluster = {
   /** The newest known cluster time, and when the page received it. */
   time: 0,
   timeReceivedAt: 0,
-  /** Time of the newest batch, or of the first status with its revision. Milliseconds of cluster time. */
-  storedAt: 0,
-  /** Duration of a lease, and maximum difference between two clocks of the cluster. Milliseconds. */
-  timings: { lease_interval_ms: Infinity, max_skew_ms: 0 },
+  /** Duration of a lease, milliseconds. */
+  timings: { lease_interval_ms: Infinity },
   /** Whether leases move to nodes with less load. `null` until the settings are loaded. @type {boolean | null} */
   isBalanced: null,
 };
@@ -60,7 +58,6 @@ export function updateStatus(status) {
     cluster.speed = (status.time - previous.time) / (now - statusReceivedAt);
   }
   statusReceivedAt = now;
-  if (status.revision !== previous?.revision) cluster.storedAt = status.time;
   cluster.status = status;
   updateTime(status.time);
   notify('status');

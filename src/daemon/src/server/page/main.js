@@ -66,13 +66,12 @@ async function loadRecent() {
     addEarlierEvents(timeline.events);
     addEarlierEvents(rows.map((/** @type {object} */ row) => ({ ...row, event: 'stored' })));
     cluster.timings = scenario.timings;
-    const newest = rows.at(-1);
-    if (newest && newest.revision === cluster.status?.revision) cluster.storedAt = newest.time;
     cluster.isBalanced = scenario.balance.by !== 'off';
     notify('batches', 'events');
   } catch (error) {
     rethrowOwnError(error);
-    // The event stream reports lost connections.
+    // After a lost connection, the next event stream causes another attempt.
+    if (cluster.connection.state === 'live') loadRecentSoon();
   }
 }
 
@@ -95,7 +94,7 @@ function onEvent(event) {
       addOutage(event);
       break;
     case 'lagged':
-      batches.hasGaps = true;
+      renewals.isComplete = false;
       reload();
       loadRecentSoon();
       break;
@@ -149,6 +148,7 @@ followEvents({
   onClose(retryAt, reason) {
     const since = cluster.connection.state === 'lost' ? cluster.connection.since : (cluster.staleSince ?? Date.now());
     cluster.connection = { state: 'lost', since, retryAt, reason };
+    renewals.isComplete = false;
     notify('connection');
   },
 });

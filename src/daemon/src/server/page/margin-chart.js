@@ -2,12 +2,10 @@
 // The chart of the margin of renewals.
 
 import { chart, drawLabels, drawLevel, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
-import { firstRow, processStart } from './chart-start.js';
 import { element } from './dom.js';
-import { clock, duration } from './format.js';
-import { isZoomed, shown } from './range.js';
-import { lowestMargin } from './time-left.js';
-import { MAX_RENEWALS, renewals } from './time-series.js';
+import { duration } from './format.js';
+import { marginsStart, marginVerdict } from './margin-verdict.js';
+import { renewals } from './time-series.js';
 
 export function startMarginChart() {
   const [times, margins, delays] = renewals.columns;
@@ -29,7 +27,7 @@ export function startMarginChart() {
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((split) => `${split}s`),
     },
     times: true,
-    start: chartStart,
+    start: marginsStart,
     draw: (u) => {
       const [margin, delay] = [valueAt(margins, edgeRow(times)), valueAt(delays, edgeRow(times))];
       if (margin === null || delay === null) return drawLabels(u, []);
@@ -40,26 +38,15 @@ export function startMarginChart() {
       ]);
     },
     onCursor: (row) => {
-      const [margin, delay] = [valueAt(margins, row), valueAt(delays, row)];
-      if (margin === null || delay === null) return;
-      const least = lowestMargin(shown.from, isZoomed() ? shown.to : Infinity);
-      element('margins-now').dataset.bad = String(row === null && least.margin <= 0);
-      const values = `margin ${duration(margin * 1e3)}, ${duration(delay * 1e3)} late`;
-      showValues('margins-now', times, row, row === null ? describeSafety(least) : values);
+      const { text, isBad } = row === null ? marginVerdict() : { text: describeRenewal(row), isBad: false };
+      element('margins-now').dataset.bad = String(isBad);
+      showValues('margins-now', times, row, text);
     },
   });
 }
 
-function chartStart() {
-  const [first, started] = [firstRow(renewals), processStart()];
-  // A page that was open during a restart can still have renewals of the earlier process.
-  const hasEarlierRows = renewals.length > 0 && first.time < started.time;
-  return hasEarlierRows || renewals.length >= MAX_RENEWALS ? first : started;
-}
-
-/** @param {{ margin: number, time: number }} least */
-function describeSafety({ margin, time }) {
-  if (margin === Infinity) return 'No renewals are known';
-  if (margin > 0) return `Safe: at least ${duration(margin)}`;
-  return `Not safe at ${clock(time)}: ${duration(-margin)} too late`;
+/** @param {number} row */
+function describeRenewal(row) {
+  const [, margin, delay] = renewals.columns.map((column) => duration((column[row] ?? 0) * 1e3));
+  return `margin ${margin}, ${delay} late`;
 }

@@ -6,8 +6,8 @@ export class TimeSeries {
   /** @param {number} columns the first one is the time, in seconds @param {number} maxRows */
   constructor(columns, maxRows) {
     this.maxRows = maxRows;
-    /** Whether rows are missing between others. */
-    this.hasGaps = false;
+    /** Whether the earlier rows are loaded, and none was missed since. */
+    this.isComplete = false;
     /** @type {(number | null)[][]} */
     this.columns = Array.from({ length: columns }, () => []);
   }
@@ -29,7 +29,7 @@ export class TimeSeries {
 
   /** Replaces all rows except those after the last new one. @param {(number | null)[][]} rows */
   load(rows) {
-    this.hasGaps = false;
+    this.isComplete = true;
     const last = rows.at(-1)?.[0] ?? 0;
     const later = this.columns[0].findIndex((time) => (time ?? 0) > last);
     const kept = this.columns.map((column) => (later < 0 ? [] : column.slice(later)));
@@ -43,7 +43,7 @@ export class TimeSeries {
 export const batches = new TimeSeries(1, 4_000);
 /** The number of renewals that the server keeps. */
 export const MAX_RENEWALS = 1_440;
-/** Renewals: time, remaining time of the leases, delay. In seconds. */
+/** Renewals: time, margin, delay. In seconds. */
 export const renewals = new TimeSeries(3, 1_500);
 
 /** @typedef {{ time: number, margin_ms: number, late_ms: number }} Renewal */
