@@ -56,6 +56,17 @@ fn sizes_are_summed_up_in_buckets() {
         );
     }
     let first = summary["first_time"].as_u64().unwrap();
+    let range = get(url, &format!("/v1/time-range?until={first}"));
+    assert_eq!(
+        range,
+        json!({"since_ms": null, "until_ms": first, "is_final": true})
+    );
+    for query in ["since=0", "until=1s", "until=2999-01-01"] {
+        assert_eq!(
+            get(url, &format!("/v1/time-range?{query}"))["is_final"],
+            false
+        );
+    }
     let one = get(url, &format!("/v1/sizes?since={first}&until={}", first + 1));
     assert_eq!(one["buckets"][0]["batches"], 1);
     assert_errors(

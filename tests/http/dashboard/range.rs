@@ -96,7 +96,7 @@ fn address_keeps_the_range_and_all_times_are_in_utc() {
     let without_zone = r"document.body.innerText.match(/.*\d\d:\d\d(?![\d:]| UTC| to ).*/)";
     assert_eq!(browser.value(without_zone), serde_json::Value::Null);
 
-    // An address that makes no sense gives the default range.
+    // An address that makes no sense gives the default range, and the reason.
     for fragment in [
         "range=<b>&since=<b>&until=constructor",
         "since=2030-01-02&until=2030-01-01",
@@ -104,6 +104,76 @@ fn address_keeps_the_range_and_all_times_are_in_utc() {
     ] {
         browser.visit(&format!("{}/#{fragment}", cluster.url));
         browser.wait("location.hash === '' && document.getElementById('period-300').checked");
+        wait_for_text(
+            &browser,
+            "range-error",
+            "^The range in the address is not valid: .*since",
+        );
+    }
+    let errors = browser.errors();
+    assert!(
+        errors.iter().all(|error| error.contains("/v1/time-range")),
+        "{errors:?}"
+    );
+}
+
+/// An expression for the number of batches in the headline.
+const BATCHES: &str = "parseInt(document.getElementById('saving-details').textContent)";
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn totals_follow_a_range_that_has_not_ended() {
+    let browser = Browser::open();
+    let cluster = Cluster::start_after(&["--for", "5m"], &["--speed", "2"]);
+    let now = cluster.get("/v1/status")["time"].as_u64().unwrap();
+    let since = minute_text(&browser, now - 2 * MINUTE);
+    for query in [
+        format!("since={since}"),
+        format!("since={since}&until=2999-01-01"),
+        "until=2999-01-01".to_owned(),
+    ] {
+        let count = || cluster.get(&format!("/v1/sizes?{query}"))["summary"]["rows"].take();
+        browser.visit(&format!("{}/#{query}", cluster.url));
+        browser.reload();
+        browser.wait(&format!("{BATCHES} > 0 && {}", is_visible("reset-zoom")));
+        let shown = browser.value(BATCHES);
+        assert!(shown.as_u64() <= count().as_u64(), "{query}: {shown}");
+        browser.wait(&format!("{BATCHES} > {}", count()));
+        assert_eq!(browser.value("location.hash"), format!("#{query}"));
+    }
+
+    // A duration counts back from the newest batch, so the range moves.
+    browser.visit(&format!("{}/#since=1m&until=30s", cluster.url));
+    browser.wait(&format!("{BATCHES} < 20 && /UTC$/.test({})", text("range")));
+    let label = text_of(&browser, "range");
+    browser.wait(&format!("{} !== '{label}'", text("range")));
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn address_takes_the_times_that_sizes_takes() {
+    let browser = Browser::open();
+    let cluster = Cluster::start_after(&["--for", "10m"], &[]);
+    let now = cluster.get("/v1/status")["time"].as_u64().unwrap();
+    let start = (now - 8 * MINUTE).next_multiple_of(MINUTE);
+    let at = |minutes: u64| minute_text(&browser, start + minutes * MINUTE);
+    let in_words = browser.value(&format!(
+        "new Date({}).toUTCString().slice(5, 22)",
+        start + 3 * MINUTE
+    ));
+    // The range of each notation is a minute shorter than the one before.
+    let notations = [
+        start.to_string(),
+        format!("{} UTC", at(1).replace('T', " ")),
+        format!("{}+01:00", at(62)),
+        in_words.as_str().unwrap().to_owned(),
+    ];
+    let until = at(5);
+    for (minutes, since) in (0..).zip(notations) {
+        browser.visit(&format!("{}/#since={since}&until={until}", cluster.url));
+        let sizes = cluster.get(&format!("/v1/sizes?since={}&until={until}", at(minutes)));
+        browser.wait(&format!("{BATCHES} === {}", sizes["summary"]["rows"]));
     }
     assert_eq!(browser.errors(), [""; 0]);
 }

@@ -41,6 +41,7 @@ const RULES: &[(AccessRole, &str, &[&str])] = &[
         "/v1/sizes", "/v1/sizes/tables",
         "/v1/status",
         "/v1/tables",
+        "/v1/time-range",
         "/v1/timeline",
     ]),
     (AccessRole::Node, "GET", &[CONNECT_PATH]),

@@ -27,7 +27,7 @@ use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
     TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
-    table_sizes, tables,
+    table_sizes, tables, time_range,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -195,6 +195,10 @@ fn reading() -> Vec<RouteMethod> {
             .summary("tableSizes", "Size of each table in one batch, in the formats naive and compact")
             .query::<table_sizes::TableSizesQuery>()
             .returns::<table_sizes::TableSizes>(),
+        RouteMethod::get("/v1/time-range", time_range::resolve)
+            .summary("timeRange", "The times that `since` and `until` stand for")
+            .query::<time_range::TimeRangeQuery>()
+            .returns::<time_range::TimeRange>(),
         RouteMethod::get("/v1/batches", batches::list)
             .summary("batches", "Sizes of the stored batches")
             .details("Size records that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")

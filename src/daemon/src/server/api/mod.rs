@@ -16,6 +16,7 @@ pub mod sizes;
 pub(super) mod status;
 pub mod table_sizes;
 pub(super) mod tables;
+pub(super) mod time_range;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

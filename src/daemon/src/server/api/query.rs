@@ -46,7 +46,7 @@ pub(super) fn resolve_time_range(
 }
 
 /// Time of the newest batch, or the Unix epoch if there is none.
-fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
+pub(super) fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
     if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
         return Ok(row.time);
     }

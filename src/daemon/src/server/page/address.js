@@ -4,8 +4,14 @@
 // A link can also bring a token, as `#token=TOKEN`. A browser sends the fragment neither to the server nor in a Referer.
 
 /**
+ * The ends of a zoomed range as the user has written them. Only the server reads them, so they mean the same as for the
+ * commands. At least one is given.
+ * @typedef {{ since?: string, until?: string }} Bounds
+ */
+
+/**
  * `period` is in milliseconds, and 0 stands for the default.
- * @typedef {{ period: number, zoomed: import('./range.js').Range | null }} Selection
+ * @typedef {{ period: number, bounds: Bounds | null }} Selection
  */
 
 const PERIODS = new Map([
@@ -16,24 +22,25 @@ const PERIODS = new Map([
   ['all', Infinity],
 ]);
 
-/** A date, then perhaps a time, and then perhaps a zone. A range consists of whole seconds, so a fraction is ignored. */
-const TIME = /^(\d{4}-\d\d-\d\d)(?:T(\d\d:\d\d(?::\d\d)?)(?:\.\d+)?(Z|[+-]\d\d:\d\d)?)?$/;
-
-/** The selection in the address. Parts that are not valid are ignored. @returns {Selection} */
+/** The selection in the address. @returns {Selection} */
 export function readAddress() {
   const fields = readFields();
-  const from = parseTime(fields.get('since'));
-  const to = parseTime(fields.get('until'));
+  const range = fields.get('range') ?? '';
+  // Any other duration, as in `#range=10m`, is a range that began so long ago.
+  const since = fields.get('since') || (PERIODS.has(range) ? '' : range);
+  const until = fields.get('until');
   return {
-    period: PERIODS.get(fields.get('range') ?? '') ?? 0,
-    zoomed: from >= 0 && from < to ? { from, to } : null,
+    period: PERIODS.get(range) ?? 0,
+    bounds: since || until ? { ...(since && { since }), ...(until && { until }) } : null,
   };
 }
 
 /** Puts a selection into the address, without adding to the history of the tab. @param {Selection} selection */
-export function writeAddress({ period, zoomed }) {
+export function writeAddress({ period, bounds }) {
   const fields = [...PERIODS].filter(([, length]) => length === period).map(([name]) => `range=${name}`);
-  if (zoomed) fields.push(`since=${timeText(zoomed.from)}`, `until=${timeText(zoomed.to)}`);
+  for (const [name, text] of Object.entries(bounds ?? {})) {
+    fields.push(`${name}=${encodeURIComponent(text).replaceAll('%3A', ':')}`);
+  }
   writeFields(fields);
 }
 
@@ -53,12 +60,3 @@ function writeFields(fields) {
   address.hash = fields.join('&');
   history.replaceState(null, '', address);
 }
-
-/** Milliseconds since the epoch, or `NaN`. A time without a zone is in UTC, as for the commands. @param {string | null} text */
-function parseTime(text) {
-  const [, date, time = '00:00', zone = 'Z'] = text?.match(TIME) ?? [];
-  return date ? Date.parse(`${date}T${time}${zone}`) : NaN;
-}
-
-/** @param {number} time milliseconds since the epoch */
-const timeText = (time) => new Date(time).toISOString().replace('.000Z', 'Z');

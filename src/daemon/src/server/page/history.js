@@ -2,10 +2,10 @@
 // Loads the sizes and the outages of the selected range, and keeps them up to date.
 
 import { getJson, rethrowOwnError } from './api.js';
-import { cluster } from './cluster.js';
+import { cluster, clusterTime } from './cluster.js';
 import { element, setText } from './dom.js';
 import { sentence } from './format.js';
-import { isZoomed, selection, setCountedRange } from './range.js';
+import { isFollowing, isZoomed, resolveBounds, selection, setCountedRange } from './range.js';
 import { notify, onChange } from './redraw.js';
 
 /**
@@ -64,7 +64,7 @@ export function addOutage(outage) {
   if (isLoading) streamed.push(outage);
   merge(outage);
   // The shown buckets can end before this outage.
-  if (!isZoomed()) expireHistory();
+  if (isFollowing()) expireHistory();
   notify('history');
 }
 
@@ -84,9 +84,10 @@ function loadIfDue() {
   const isNew = number !== last.number;
   element('history').setAttribute('aria-busy', String(isNew));
   if (isLoading || document.hidden || !cluster.status) return;
-  // A period that ends now is loaded again when it has moved by about one bucket.
-  const length = to - Math.max(from, loaded.sizes?.summary.first_time ?? to);
-  const moved = isZoomed() ? Infinity : Math.min(MAX_PAUSE, length / MAX_BUCKETS / (cluster.speed ?? 1));
+  // A range that follows the cluster is loaded again when it has moved or grown by about one bucket.
+  const end = Math.min(to, clusterTime());
+  const length = end - Math.max(from, loaded.sizes?.summary.first_time ?? end);
+  const moved = isFollowing() ? Math.min(MAX_PAUSE, length / MAX_BUCKETS / (cluster.speed ?? 1)) : Infinity;
   const afterLoad = Math.min(MAX_PAUSE, PAUSE_PER_DURATION * last.duration);
   const pause = Math.max(MIN_PAUSE, afterLoad, isOutdated ? 0 : moved);
   if (isNew || performance.now() >= last.end + pause) load();
@@ -95,8 +96,8 @@ function loadIfDue() {
 /** @param {Range} range */
 function queryOf({ from, to }) {
   // The server takes a number only for the years 2000 to 2099.
-  const [since, until] = [from, to].map((time) => new Date(time).toISOString());
-  return `since=${since}${isZoomed() ? `&until=${until}` : ''}`;
+  const text = (/** @type {number} */ time) => new Date(time).toISOString();
+  return `since=${text(from)}${isZoomed() && to < Infinity ? `&until=${text(to)}` : ''}`;
 }
 
 /** Widens a range to the merged size records that it cuts, because those are counted whole. @param {Range} range @param {Sizes | null} sizes */
@@ -108,19 +109,22 @@ function widenToMerged({ from, to }, sizes) {
   };
 }
 
-/** Reports what a response covers. A period covers only the time that has data. @param {Range} selected */
+/** Reports what a response covers. A period, and a range without a start or an end, cover only the time that has data. @param {Range} selected */
 function reportCountedRange(selected) {
   const { sizes, outages } = loaded;
   const { from, to } = widenToMerged(selected, sizes);
   const isWidened = from < selected.from || to > selected.to;
-  if (isZoomed()) return setCountedRange({ from, to }, isWidened);
-  const first = Math.min(sizes?.summary.first_time ?? to, outages[0]?.from_ms ?? to);
-  const last = Math.max(to, (sizes?.summary.last_time ?? 0) + 1);
-  setCountedRange({ from: Math.max(from, first), to: Math.ceil(last / 1e3) * 1e3 }, isWidened);
+  const [hasStart, hasEnd] = [isZoomed() && from > 0, isZoomed() && to < Infinity];
+  const end = to < Infinity ? to : Math.max(from, clusterTime());
+  const first = Math.min(sizes?.summary.first_time ?? end, outages[0]?.from_ms ?? end);
+  const last = Math.max(end, (sizes?.summary.last_time ?? 0) + 1);
+  setCountedRange({ from: hasStart ? from : Math.max(from, first), to: hasEnd ? to : Math.ceil(last / 1e3) * 1e3 }, isWidened);
 }
 
 async function load() {
-  const { number, ...range } = selection();
+  const { number } = selection();
+  /** @type {Range} */
+  let range = selection();
   const start = performance.now();
   [isLoading, isOutdated, streamed] = [true, false, []];
   /** @type {Sizes | null} */
@@ -129,7 +133,9 @@ async function load() {
   let outages = [];
   let problem = '';
   try {
-    sizes = await getJson(`v1/sizes?${queryOf(range)}&max_buckets=${MAX_BUCKETS}`);
+    await resolveBounds();
+    range = selection();
+    if (number === selection().number) sizes = await getJson(`v1/sizes?${queryOf(range)}&max_buckets=${MAX_BUCKETS}`);
     if (number === selection().number) ({ outages } = await getJson(`v1/outages?${queryOf(widenToMerged(range, sizes))}`));
   } catch (error) {
     rethrowOwnError(error);
@@ -144,7 +150,7 @@ async function load() {
     if (sizes || number !== last.number) {
       Object.assign(loaded, { sizes, outages });
       streamed.forEach(merge);
-      reportCountedRange(range);
+      if (sizes) reportCountedRange(range);
     }
     setText(element('history-error'), problem && `The history can't be loaded. ${sentence(problem)}.`);
     last = { number, end: performance.now(), duration: problem ? 0 : performance.now() - start };
