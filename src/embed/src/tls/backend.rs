@@ -94,7 +94,7 @@ impl Tls {
         };
         let mut warnings = ExpiryWarnings::default();
         let configs = Reloaded::load(paths, parse, keep_valid_parts, move |configs| {
-            warnings.update(&configs.validities, certificate_clock())
+            warnings.update(&configs.validities, certificate_clock());
         });
         Ok(Self {
             configs: Some(configs.map_err(|error| TlsError::File(error.path, error.reason))?),
