@@ -119,6 +119,12 @@ pub(crate) fn x_title(title: &str) -> String {
     format!("<text x='50%' y='100%' dy='42'>{title}</text>")
 }
 
+/// A section with a title, a caption in plain text, and the HTML of its body.
+pub(crate) fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
+    let caption = escape(caption);
+    format!("<section class='{class}'>\n<h2>{title}</h2>\n<p>{caption}</p>\n{body}</section>\n")
+}
+
 /// A row of a table. `tag` is `th` or `td`, and the cells are plain text.
 pub(crate) fn table_row(tag: &str, cells: &[impl AsRef<str>]) -> String {
     let cells = cells

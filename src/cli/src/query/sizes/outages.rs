@@ -8,8 +8,7 @@ use leasehold_metadata::records::outages::OutageList;
 
 use crate::outage_table::marked_duration;
 use crate::output::{count, counted, first_names, utc_seconds};
-use crate::page::{escape, table_row};
-use crate::query::sizes::page::section;
+use crate::page::{escape, section, table_row};
 use crate::query::sizes::time_axis::TimeAxis;
 
 /// The charts mark only the longest outages, to keep the page small.

@@ -12,7 +12,7 @@ use crate::axis::Axis;
 use crate::format_table::FormatTable;
 use crate::marks::explain_marks;
 use crate::output::{bytes, rounded_micros, utc_seconds};
-use crate::page::{Page, escape, table_row, y_tick};
+use crate::page::{Page, escape, section, table_row, y_tick};
 use crate::query::sizes::notes::Notes;
 use crate::query::sizes::outages::PageOutages;
 use crate::query::sizes::peaks::{self, LIST_HEADER, size};
@@ -94,11 +94,6 @@ impl SizesPage<'_> {
         };
         page.to_html()
     }
-}
-
-pub(super) fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
-    let caption = escape(caption);
-    format!("<section class='{class}'>\n<h2>{title}</h2>\n<p>{caption}</p>\n{body}</section>\n")
 }
 
 fn batch_chart(report: &SizeReport, timeline: &Timeline) -> String {

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use crate::axis::Axis;
 use crate::output::bytes;
-use crate::page::{Banner, Page, table_row, y_tick};
+use crate::page::{Banner, Page, section, table_row, y_tick};
 use crate::query::sizes::baseline::Comparison;
 use crate::query::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::query::sizes::baseline::spans::Figures;
 use crate::query::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};
-use crate::query::sizes::page::{MAX_STEPS, section};
+use crate::query::sizes::page::MAX_STEPS;
 use crate::query::sizes::time_axis::{MAX_TIME_STEPS, tick};
 
 const INTERVALS_HEADER: [&str; 7] = [
