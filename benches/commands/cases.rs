@@ -262,6 +262,7 @@ pub const DIMENSIONS: &[Dimension] = &[
                     "GET /v1/sizes",
                     "GET /v1/batches?last=10",
                     "GET /v1/renewals",
+                    "GET /v1/time-range?since=1h",
                     "GET /v1/backup",
                 ],
             ),
