@@ -80,6 +80,22 @@ fn command_after_a_restore_replaces_a_lost_one_whose_ids_are_not_used_later() {
 }
 
 #[test]
+fn id_of_a_lost_table_is_not_used_again_if_only_a_driver_remembers_it() {
+    let stored = stored_after(&[
+        "crash-driver standby down 16s at 5s",
+        "create-tables count 3 at 10s",
+        "pause-driver for 15s at 19s",
+        "restart-node node1 down 1s at 19s",
+        "restart-node node2 down 1s at 19s",
+        "restart-node node3 down 1s at 19s",
+        "restore-store age 15s down 100ms at 20s",
+        "drain-node node2 target standby at 22s",
+        "create-tables at 45s",
+    ]);
+    assert_eq!(table_ids(&stored), [1, 2, 6]);
+}
+
+#[test]
 fn id_of_a_lost_table_is_not_used_again_if_only_a_node_remembers_it() {
     // The first of these commands reaches the driver before the nodes have connected again.
     for create in ["create-tables at 22001ms", "create-tables at 30s"] {

@@ -180,7 +180,9 @@ fn requests_and_watches_share_one_login_with_the_present_password() {
 fn new_connections_use_the_present_tls_files() {
     let mut etcd = Etcd::with_tls();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let trust = |name| std::fs::copy(certificate(name), &file).unwrap();
+    let trust = |name| {
+        std::fs::copy(certificate(name), &file).unwrap();
+    };
     trust("ca.pem");
     let store = etcd.open_with(&EtcdOptions {
         cacert: Some(file.path().to_owned()),
@@ -188,17 +190,24 @@ fn new_connections_use_the_present_tls_files() {
         key: Some(certificate("member.key")),
         ..etcd.options("tls")
     });
-    trust("member.pem");
-    etcd.kill_member(0);
-    assert!(store.revision().is_err());
-    etcd.start_member(0);
-    wait_until("etcd is not trusted", || {
-        store
-            .revision()
-            .is_err_and(|error| error.to_string().contains("certificate"))
-    });
-    trust("ca.pem");
-    wait_until("etcd is trusted again", || store.revision().is_ok());
+    let removals: [&dyn Fn(); 3] = [
+        &|| trust("member.pem"),
+        &|| std::fs::write(&file, "").unwrap(),
+        &|| std::fs::remove_file(&file).unwrap(),
+    ];
+    for remove_authority in removals {
+        remove_authority();
+        etcd.kill_member(0);
+        assert!(store.revision().is_err());
+        etcd.start_member(0);
+        wait_until("etcd is not trusted", || {
+            store
+                .revision()
+                .is_err_and(|error| error.to_string().contains("certificate"))
+        });
+        trust("ca.pem");
+        wait_until("etcd is trusted again", || store.revision().is_ok());
+    }
 }
 
 #[test]
