@@ -31,6 +31,14 @@ fn text_of(browser: &Browser, id: &str) -> String {
     browser.value(&text(id)).as_str().unwrap().to_owned()
 }
 
+/// Opens the map of a cluster whose partitions are all served, and waits until it is drawn.
+fn open_map(browser: &Browser) {
+    // The panel is open while the first leases are granted, and a click would then close it.
+    browser.wait("!document.getElementById('partitions').open");
+    browser.click("summary");
+    browser.wait("map.style.width");
+}
+
 /// Waits until the text of an element matches a regular expression.
 fn wait_for_text(browser: &Browser, id: &str, pattern: &str) {
     browser.wait(&format!("/{pattern}/.test({})", text(id)));

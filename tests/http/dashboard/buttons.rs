@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Cluster, SELECT_NODE2, is_visible, wait_for_text};
+use super::{Cluster, SELECT_NODE2, is_visible, open_map, wait_for_text};
 use crate::support::browser::Browser;
 use crate::support::stall::repeat_if_stalled;
 
@@ -53,8 +53,7 @@ fn double_click_acts_once() {
 fn each_button_waits_for_the_answer() {
     let browser = Browser::open();
     let _cluster = open_page(&browser, &["--layout", "delta"]);
-    browser.click("summary");
-    browser.wait("map.style.width");
+    open_map(&browser);
     browser.click("#map");
     browser.wait(&is_visible("drop"));
     browser.value(

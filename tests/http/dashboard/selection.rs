@@ -1,6 +1,6 @@
 //! The selected partition and the selected node, while tables and nodes come and go.
 
-use super::{Cluster, KILL, SELECT_NODE2, is_visible, text_of, wait_for_text};
+use super::{Cluster, KILL, SELECT_NODE2, is_visible, open_map, text_of, wait_for_text};
 use crate::support::browser::Browser;
 
 /// Waits until the map has these ids as its first and its last table.
@@ -22,8 +22,7 @@ fn selection_stays_on_its_table_or_is_cleared() {
     browser.value(
         "import('./page/partitions.js').then(({ partitions }) => void (window.partitionList = partitions))",
     );
-    browser.click("summary");
-    browser.wait("map.style.width");
+    open_map(&browser);
     for _ in 0..3 {
         browser.value("map.dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowRight' }))");
     }
