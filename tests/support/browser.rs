@@ -111,21 +111,28 @@ impl Browser {
         post(&url, &json!({}));
     }
 
-    /// Double-clicks on an element as slowly as a person, so that a local server can answer between
-    /// the two clicks.
+    /// Double-clicks on a button. Its command gets an answer between the two clicks, as it can from
+    /// a local server.
     pub fn double_click(&self, selector: &str) {
-        let origin = self.value(&format!("document.querySelector('{selector}')"));
-        self.value(&format!(
-            "document.querySelector('{selector}').scrollIntoView({{ block: 'center' }})"
-        ));
-        self.use_mouse(&json!([
-            {"type": "pointerMove", "origin": origin, "x": 0, "y": 0},
-            {"type": "pointerDown", "button": 0},
-            {"type": "pointerUp", "button": 0},
-            {"type": "pause", "duration": 100},
-            {"type": "pointerDown", "button": 0},
-            {"type": "pointerUp", "button": 0},
-        ]));
+        let element = format!("document.querySelector('{selector}')");
+        self.value(&format!("{element}.scrollIntoView({{ block: 'center' }})"));
+        let area = self.value(&format!("{element}.getBoundingClientRect().toJSON()"));
+        let middle = |from: &str, to: &str| {
+            f64::midpoint(area[from].as_f64().unwrap(), area[to].as_f64().unwrap())
+        };
+        // WebDriver would count the clicks by its own clock, and make two single ones of them if
+        // the page takes long to handle the first.
+        for count in [1, 2] {
+            self.wait(&format!("{element}.ariaBusy !== 'true'"));
+            for kind in ["mousePressed", "mouseReleased"] {
+                let event = json!({
+                    "type": kind, "button": "left", "clickCount": count,
+                    "x": middle("left", "right"), "y": middle("top", "bottom"),
+                });
+                let command = json!({"cmd": "Input.dispatchMouseEvent", "params": event});
+                post(&format!("{}/goog/cdp/execute", self.session), &command);
+            }
+        }
     }
 
     /// Clicks with the mouse at a point of the window, in pixels.

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::{Cluster, SELECT_NODE2, is_visible, open_map, wait_for_text};
 use crate::support::browser::Browser;
-use crate::support::stall::repeat_if_stalled;
 
 /// Lists the paths of the page's changes in `changes`. With `isHeld`, they get no answer.
 const RECORD_CHANGES: &str = "{
@@ -28,24 +27,21 @@ fn open_page(browser: &Browser, arguments: &[&str]) -> Cluster {
 #[ignore = "needs chromedriver"]
 fn double_click_acts_once() {
     let browser = Browser::open();
-    // After a stall between the clicks, the browser takes them for two single ones.
-    repeat_if_stalled(|| {
-        let _cluster = open_page(&browser, &[]);
-        browser.double_click("#create button");
-        wait_for_text(
-            &browser,
-            "command-result",
-            "^Done: tables 41 to 50 created$",
-        );
-        browser.value(SELECT_NODE2);
-        browser.double_click(".kill");
-        wait_for_text(&browser, "command-result", "^Done: crash-node node2$");
-        assert_eq!(
-            browser.value("changes"),
-            json!(["v1/tables", "v1/operations"])
-        );
-        assert_eq!(browser.errors(), [""; 0]);
-    });
+    let _cluster = open_page(&browser, &[]);
+    browser.double_click("#create button");
+    wait_for_text(
+        &browser,
+        "command-result",
+        "^Done: tables 41 to 50 created$",
+    );
+    browser.value(SELECT_NODE2);
+    browser.double_click(".kill");
+    wait_for_text(&browser, "command-result", "^Done: crash-node node2$");
+    assert_eq!(
+        browser.value("changes"),
+        json!(["v1/tables", "v1/operations"])
+    );
+    assert_eq!(browser.errors(), [""; 0]);
 }
 
 #[test]
