@@ -80,13 +80,19 @@ impl Comparison {
                 ));
             }
         }
-        // Rough figures are good enough if even their worst case is within the limit.
-        let period =
-            if limit.is_some_and(|limit| verdict::rules_out_growth(runs, &runs.common, limit)) {
-                runs.common.clone()
-            } else {
-                usable_period(runs)?
-            };
+        // Rough figures are good enough for the gate if even their worst case is within the limit.
+        // They are shown only if there are no better ones.
+        let is_within_limit =
+            limit.is_some_and(|limit| verdict::rules_out_growth(runs, &runs.common, limit));
+        let period = match usable_period(runs) {
+            Err(_) if is_within_limit => runs.common.clone(),
+            period => period?,
+        };
+        let judged = if is_within_limit {
+            &runs.common
+        } else {
+            &period
+        };
         let (from, to) = (period.start, period.end);
         let width = width.unwrap_or_else(|| round_width(to - from, max_intervals));
         if (to - from).millis().div_ceil(width.millis()) > MAX_INTERVALS {
@@ -132,7 +138,7 @@ impl Comparison {
             stops: stops
                 .map(|(name, stop)| verdict::describe_stop(name, &stop.period, stop.length))
                 .collect(),
-            gate: limit.map(|limit| verdict::judge(runs, &period, limit)),
+            gate: limit.map(|limit| verdict::judge(runs, judged, limit)),
         })
     }
 }
