@@ -43,7 +43,7 @@ fn selection_stays_on_its_table_or_is_cleared() {
     wait_for_text(&browser, "confirm-title", "^Drop table 3 ");
     browser.click("#confirm-yes");
     wait_for_tables(&browser, 4, 41);
-    wait_for_text(&browser, "selected-partition", "^$");
+    assert_eq!(selected(), "");
     assert_eq!(browser.value(&is_visible("drop")), false);
 }
 

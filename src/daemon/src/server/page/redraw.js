@@ -7,7 +7,9 @@
 const drawings = new Map();
 /** @type {Set<Drawing>} */
 const pending = new Set();
-let scheduled = false;
+let isFrameRequested = false;
+/** Waits for the first pending drawing that has to keep its interval. */
+let timer = 0;
 
 /**
  * Calls `draw` in the next frame after a change of one of the topics.
@@ -31,18 +33,22 @@ export function notify(...topics) {
 }
 
 function schedule() {
-  if (scheduled || pending.size === 0) return;
-  scheduled = true;
+  if (isFrameRequested || pending.size === 0) return;
+  // A new drawing can be due before the one for which the timer waits.
+  clearTimeout(timer);
   const now = performance.now();
   const wait = Math.min(...[...pending].map((it) => it.last + it.interval - now));
-  const next = () => requestAnimationFrame(drawFrame);
-  if (wait > 16) setTimeout(next, wait);
-  else next();
+  if (wait > 16) {
+    timer = window.setTimeout(schedule, wait);
+  } else {
+    isFrameRequested = true;
+    requestAnimationFrame(drawFrame);
+  }
 }
 
 /** @param {number} now */
 function drawFrame(now) {
-  scheduled = false;
+  isFrameRequested = false;
   for (const drawing of [...pending]) {
     // Half a frame early is better than a frame late.
     if (now - drawing.last < drawing.interval - 8) continue;
