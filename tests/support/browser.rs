@@ -58,8 +58,15 @@ impl Browser {
 
     /// Runs a script in each page that is opened from now on, before the page's own scripts.
     pub fn run_before_each_page(&self, script: &str) {
-        let command =
-            json!({"cmd": "Page.addScriptToEvaluateOnNewDocument", "params": {"source": script}});
+        self.call_devtools(
+            "Page.addScriptToEvaluateOnNewDocument",
+            &json!({"source": script}),
+        );
+    }
+
+    /// Sends a command of the Chrome DevTools Protocol.
+    fn call_devtools(&self, method: &str, params: &Value) {
+        let command = json!({"cmd": method, "params": params});
         post(&format!("{}/goog/cdp/execute", self.session), &command);
     }
 
@@ -129,8 +136,7 @@ impl Browser {
                     "type": kind, "button": "left", "clickCount": count,
                     "x": middle("left", "right"), "y": middle("top", "bottom"),
                 });
-                let command = json!({"cmd": "Input.dispatchMouseEvent", "params": event});
-                post(&format!("{}/goog/cdp/execute", self.session), &command);
+                self.call_devtools("Input.dispatchMouseEvent", &event);
             }
         }
     }
@@ -157,16 +163,16 @@ impl Browser {
 
     /// Sets the browser's time zone, such as `Europe/Paris`.
     pub fn emulate_time_zone(&self, zone: &str) {
-        let command =
-            json!({"cmd": "Emulation.setTimezoneOverride", "params": {"timezoneId": zone}});
-        post(&format!("{}/goog/cdp/execute", self.session), &command);
+        self.call_devtools(
+            "Emulation.setTimezoneOverride",
+            &json!({"timezoneId": zone}),
+        );
     }
 
     /// Emulates the screen of a phone.
     pub fn emulate_phone(&self, width: u32) {
         let screen = json!({"width": width, "height": 800, "deviceScaleFactor": 2, "mobile": true});
-        let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": screen});
-        post(&format!("{}/goog/cdp/execute", self.session), &command);
+        self.call_devtools("Emulation.setDeviceMetricsOverride", &screen);
     }
 
     /// Errors and failed requests of the page since the last call.
@@ -184,8 +190,7 @@ impl Browser {
     pub fn emulate_dark_media(&self, media: &str) {
         let features = json!([{"name": "prefers-color-scheme", "value": "dark"}]);
         let params = json!({"media": media, "features": features});
-        let command = json!({"cmd": "Emulation.setEmulatedMedia", "params": params});
-        post(&format!("{}/goog/cdp/execute", self.session), &command);
+        self.call_devtools("Emulation.setEmulatedMedia", &params);
     }
 }
 
