@@ -21,18 +21,17 @@
 #![deny(clippy::disallowed_types)]
 
 mod error;
+mod revision;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use crate::store::error::{Reason, ReasonKind, StoreError};
+pub use crate::store::revision::Revision;
 
 /// Maximum size of a value in any store, bytes.
 pub const MAX_VALUE_BYTES: usize = 64 << 20;
-
-/// Number of a change of the store. Revision 0 is the empty store.
-pub type Revision = u64;
 
 /// The bytes of a key or a value. They are reference-counted, so that a large value is not copied
 /// for each reader.

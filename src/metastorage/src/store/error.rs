@@ -6,7 +6,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::store::Revision;
+use crate::store::revision::Revision;
 
 /// Why a request to a store failed.
 ///
