@@ -36,7 +36,7 @@ const REVISION_HEADER: HeaderName = HeaderName::from_static("leasehold-revision"
 const DOUBT_HEADER: HeaderName = HeaderName::from_static("leasehold-doubt");
 
 /// Memory for a decoded batch, bytes per lease.
-pub(crate) const BYTES_PER_ROW: usize = 64;
+const BYTES_PER_ROW: usize = 64;
 
 /// Memory for a batch in its largest format, bytes per lease.
 const BYTES_PER_LEASE: usize = 256;
@@ -180,6 +180,11 @@ pub(crate) async fn get_batch(
     };
     let read = move |view: &View| read_batch(view, revision, encoding, index);
     app.respond_large(bytes, Box::new(read)).await
+}
+
+/// The memory that it takes to decode all leases of a revision, bytes.
+pub(super) fn decoding_bytes(view: &View) -> usize {
+    BYTES_PER_ROW * view.leases().map_or(0, |update| update.batch.len())
 }
 
 fn read_batch(

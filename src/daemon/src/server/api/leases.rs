@@ -21,7 +21,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::server::api::paging::{Cursor, Moment, decoding_bytes};
+use crate::server::api::batches::decoding_bytes;
+use crate::server::api::paging::{Cursor, Moment};
 use crate::server::api::query::StoreQuery;
 use crate::server::api::{LeaseDetails, LeaseEntry, Leases, PrimaryLease, optional_text};
 use crate::server::app::App;
@@ -120,6 +121,50 @@ pub(crate) async fn list(
     };
     app.respond_large(decoding_bytes(&app.view), Box::new(respond))
         .await
+}
+
+impl Moment {
+    /// The present moment, with its leases.
+    pub(super) fn current(view: &View) -> (Self, LeaseBatch) {
+        let time = view.status().cluster_time();
+        match view.leases() {
+            Some(update) => {
+                let revision = update.revision;
+                (Self { revision, time }, update.batch.clone())
+            }
+            None => (Self { revision: 0, time }, LeaseBatch::default()),
+        }
+    }
+
+    /// The leases of this moment. They are read from the store if they are no longer the current
+    /// ones, which may block.
+    pub(super) fn leases(self, view: &View) -> Result<LeaseBatch, ApiError> {
+        let (current, batch) = Self::current(view);
+        if current.revision == self.revision {
+            Ok(batch)
+        } else {
+            self.stored_leases(&**view.store())
+        }
+    }
+
+    /// Reads the leases of this moment from a store. Fails with 404 if it no longer has them.
+    pub(super) fn stored_leases(self, store: &dyn Metastorage) -> Result<LeaseBatch, ApiError> {
+        let revision = self.revision;
+        if revision == 0 {
+            return Ok(LeaseBatch::default());
+        }
+        let is_lost = || -> Result<bool, ApiError> {
+            Ok(revision < store.compacted_revision()? || revision > store.revision()?)
+        };
+        match records::read(store, Some(revision)) {
+            Ok(Some(state)) if state.revision == revision => Ok(state.batch().clone()),
+            Err(error) if !is_lost()? => Err(error.into()),
+            _ => Err(ApiError::not_found(format!(
+                "the store no longer has revision {revision}, at which this listing began: read \
+                 the listing again from its first page, or raise --retain of `run` or `driver`"
+            ))),
+        }
+    }
 }
 
 /// Returns `page`, or 404 if the query's `holder` is not the name of a node. A name that has leases

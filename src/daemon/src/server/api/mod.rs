@@ -40,6 +40,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::live_event::{LiveEvent, Renewal};
+use crate::server::api::paging::Cursor;
 use crate::status::{DriverState, NodeStatus};
 use crate::timeline::HolderCounts;
 use crate::view::Exchange;
@@ -152,7 +153,7 @@ pub struct Leases {
     /// last page.
     #[serde(with = "optional_text")]
     #[schemars(with = "Option<String>")]
-    pub next: Option<paging::Cursor<GroupId>>,
+    pub next: Option<Cursor<GroupId>>,
     /// Why the leases of this revision can be wrong. Present only for a batch that was imported
     /// from Ignite although its bytes leave a holder open, or are cut off.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -6,15 +6,9 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::records;
-use leasehold_metastorage::store::{Metastorage, Revision};
-
-use crate::server::api::batches::BYTES_PER_ROW;
-use crate::server::extract::ApiError;
-use crate::view::View;
+use leasehold_metastorage::store::Revision;
 
 /// The place after which a page begins, written as `table/7/3@1200@1774000000000`. A client can
 /// also give only the id, to begin a new listing there.
@@ -33,55 +27,6 @@ pub struct Moment {
     pub revision: Revision,
     /// The cluster time to which the states of the leases refer.
     pub time: ClusterTime,
-}
-
-impl Moment {
-    /// The present moment, with its leases.
-    pub(super) fn current(view: &View) -> (Self, LeaseBatch) {
-        let time = view.status().cluster_time();
-        match view.leases() {
-            Some(update) => {
-                let revision = update.revision;
-                (Self { revision, time }, update.batch.clone())
-            }
-            None => (Self { revision: 0, time }, LeaseBatch::default()),
-        }
-    }
-
-    /// The leases of this moment. They are read from the store if they are no longer the current
-    /// ones, which may block.
-    pub(super) fn leases(self, view: &View) -> Result<LeaseBatch, ApiError> {
-        let (current, batch) = Self::current(view);
-        if current.revision == self.revision {
-            Ok(batch)
-        } else {
-            self.stored_leases(&**view.store())
-        }
-    }
-
-    /// Reads the leases of this moment from a store. Fails with 404 if it no longer has them.
-    pub(super) fn stored_leases(self, store: &dyn Metastorage) -> Result<LeaseBatch, ApiError> {
-        let revision = self.revision;
-        if revision == 0 {
-            return Ok(LeaseBatch::default());
-        }
-        let is_lost = || -> Result<bool, ApiError> {
-            Ok(revision < store.compacted_revision()? || revision > store.revision()?)
-        };
-        match records::read(store, Some(revision)) {
-            Ok(Some(state)) if state.revision == revision => Ok(state.batch().clone()),
-            Err(error) if !is_lost()? => Err(error.into()),
-            _ => Err(ApiError::not_found(format!(
-                "the store no longer has revision {revision}, at which this listing began: read \
-                 the listing again from its first page, or raise --retain of `run` or `driver`"
-            ))),
-        }
-    }
-}
-
-/// The memory that it takes to decode all leases of a revision, bytes.
-pub(super) fn decoding_bytes(view: &View) -> usize {
-    BYTES_PER_ROW * view.leases().map_or(0, |update| update.batch.len())
 }
 
 impl<T: Display> Display for Cursor<T> {

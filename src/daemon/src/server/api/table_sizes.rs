@@ -15,7 +15,7 @@ use leasehold_metastorage::store::{Metastorage, Revision};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::batches::BYTES_PER_ROW;
+use crate::server::api::batches::decoding_bytes;
 use crate::server::api::query::StoreQuery;
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, Query};
@@ -187,9 +187,8 @@ pub(crate) async fn list(
     State(app): State<App>,
     Query(query): Query<TableSizesQuery>,
 ) -> Result<Response, ApiError> {
-    let leases = app.view.leases().map_or(0, |newest| newest.batch.len());
     let answer = move |view: &View| Ok(Json(query.answer(&**view.store())?).into_response());
     // The batch is decoded twice: from the store, and from the compact format.
-    app.respond_large(2 * BYTES_PER_ROW * leases, Box::new(answer))
+    app.respond_large(2 * decoding_bytes(&app.view), Box::new(answer))
         .await
 }

@@ -10,7 +10,8 @@ use leasehold_format::model::ids::{GroupId, ObjectId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::server::api::paging::{Cursor, Moment, decoding_bytes};
+use crate::server::api::batches::decoding_bytes;
+use crate::server::api::paging::{Cursor, Moment};
 use crate::server::api::{TableEntry, Tables, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, Query};
