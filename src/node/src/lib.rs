@@ -7,8 +7,18 @@
 //!
 //! Begin at the safety rules: `right.rs` (may this node serve a group now?), `clock.rs` (what time
 //! is it on the driver's clock?) and `stale.rs` (which leases count after the store may have lost
-//! writes?). [`Node`] is the whole process with its connections. `held_leases.rs` keeps the node's
-//! leases together with the clock on which they expire, and [`replica`] answers offers.
+//! writes?). [`Node`] is the whole process, and the folder `node/` has its methods:
+//!
+//! | file | job |
+//! |---|---|
+//! | `node/connections.rs` | handshakes, received messages and heartbeats |
+//! | `node/batches.rs` | applies a batch of leases, and follows its sender |
+//! | `node/time.rs` | follows the drivers' clocks, and notices pauses |
+//! | `node/offers.rs` | answers offers and handovers, as [`replica`] decides |
+//! | `node/requests.rs` | serves requests under the leases |
+//!
+//! `links.rs` keeps the connections, and `held_leases.rs` keeps the node's leases together with the
+//! clock on which they expire.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]
@@ -16,6 +26,7 @@
 
 mod clock;
 mod held_leases;
+mod links;
 pub mod load_meter;
 mod node;
 pub mod pause;
