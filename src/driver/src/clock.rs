@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
-use leasehold_format::model::time::{ClusterTime, SignedDuration};
+use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration};
 
 /// The largest offset, in either direction, that a driver adds to its wall clock to get cluster
 /// time. It is half of the range of a timestamp.
@@ -55,6 +55,26 @@ pub(crate) struct DriverClock {
     /// jump of the machine's clock. [`Self::detect_jump`] reports the next jump when that
     /// difference has grown too far above this value.
     machine_ahead: SignedDuration,
+    /// Set for a while after the driver's clock was set or corrected. Nodes measure that clock and
+    /// report the result in their heartbeats, and during this time their results can still be from
+    /// before the change.
+    step: Option<ClockStep>,
+    /// Whether [`Self::take_change`] has last returned that the clock is wrong.
+    is_reported_wrong: bool,
+}
+
+/// Notes that the driver's clock was recently set or corrected (it has *stepped*). The driver
+/// learns from the nodes' measurements whether its clock is right, so it needs new measurements
+/// now.
+#[derive(Clone, Copy, Debug)]
+struct ClockStep {
+    /// From this time on, each heartbeat of a node has a measurement of the driver's clock that
+    /// was taken after that clock was changed.
+    measured_from: LocalTime,
+    /// Whether the driver closed its connections when its clock was changed. Nodes measure the
+    /// driver's clock anew when they reconnect, so the driver then need not wait until
+    /// `measured_from`.
+    has_closed_connections: bool,
 }
 
 impl DriverClock {
@@ -83,6 +103,33 @@ impl DriverClock {
             self.machine_ahead = ahead;
         }
         has_jumped.then_some(jump)
+    }
+
+    /// Records that the clock was set or corrected. [`ClockStep`] describes the arguments.
+    pub(crate) fn on_set(&mut self, measured_from: LocalTime, has_closed_connections: bool) {
+        self.step = Some(ClockStep {
+            measured_from,
+            has_closed_connections,
+        });
+        self.state = ClockState::Unknown;
+    }
+
+    /// Whether the nodes' measurements are from after the last change of the clock. `are_current`
+    /// says whether most nodes have sent a heartbeat since then.
+    pub(crate) fn is_measured(&mut self, now: LocalTime, are_current: impl Fn() -> bool) -> bool {
+        self.step.take_if(|step| now >= step.measured_from);
+        self.step
+            .is_none_or(|step| step.has_closed_connections && are_current())
+    }
+
+    /// Returns the state if the clock has become wrong, or right again, since the last call.
+    pub(crate) fn take_change(&mut self) -> Option<ClockState> {
+        let is_wrong = matches!(self.state, ClockState::Wrong(_));
+        if self.state == ClockState::Unknown || is_wrong == self.is_reported_wrong {
+            return None;
+        }
+        self.is_reported_wrong = is_wrong;
+        Some(self.state)
     }
 
     /// Decides whether the driver's clock is right, and sets `state`. Each of the `statuses` comes

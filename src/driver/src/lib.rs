@@ -10,10 +10,12 @@
 //!
 //! # A tour
 //!
-//! There are two layers. [`Driver`] in `driver.rs` is the whole process, with the connections to
-//! the nodes. It contains the [`PlacementDriver`](placement::PlacementDriver) of `placement.rs`,
-//! which decides about the leases, and whose inputs and outputs are in `messages.rs`. The code says
-//! *group* for a partition, and *prolong* for renewing a lease.
+//! There are two layers. [`Driver`] in `driver/` is the whole process. It handles the messages of
+//! nodes (`driver/nodes.rs`) and the commands of operators (`driver/commands.rs`), follows the
+//! cluster record (`driver/record.rs`), and checks its own clock (`driver/clock_checks.rs`). It
+//! contains the [`PlacementDriver`](placement::PlacementDriver) of `placement.rs`, which decides
+//! about the leases, and whose inputs and outputs are in `messages.rs`. The code says *group* for a
+//! partition, and *prolong* for renewing a lease.
 //!
 //! Only one driver is active. `election.rs` changes the role of a driver, and `takeover.rs` decides
 //! when a standby replaces the active one. The active driver's work is in `leadership.rs`, which is
@@ -27,8 +29,8 @@
 //!    until the store has replied.
 //! 3. **Offer and accept.** When the batch is stored, `offers/mod.rs` offers each new lease to its
 //!    node, and collects the answers.
-//! 4. **Publish.** The next batch stores the lease as accepted. `driver.rs` sends each stored batch
-//!    to the nodes, and only now may the holder serve.
+//! 4. **Publish.** The next batch stores the lease as accepted. `driver/mod.rs` sends each stored
+//!    batch to the nodes, and only now may the holder serve.
 //! 5. **Renew.** `renewal.rs` prolongs all leases together when half of the lease interval is left.
 //! 6. **Hand over.** For a drain or for balance, `moves/` chooses a successor and prepares it. The
 //!    driver then *denies* the lease, which means that it stops renewing it, and the successor gets
@@ -36,13 +38,13 @@
 //!
 //! The other files support that work. `record_sync.rs` reads and changes the cluster record, which
 //! has the tables, members and settings. `member_changes.rs` adds and replaces nodes in that
-//! record, and `replica_scan.rs` computes the replicas that follow from it. `clock.rs` checks the
+//! record, and `replica_scan.rs` computes the replicas that follow from it. `clock.rs` judges the
 //! driver's own clock, and `recorder.rs` writes the outage log.
 //!
 //! # From the crash of a node to the next lease
 //!
 //! 1. The node's heartbeats stop. After the detection time, `membership.rs` marks the node as down,
-//!    and `driver.rs` passes the new list of nodes to `roster/`.
+//!    and `driver/nodes.rs` passes the new list of nodes to `roster/`.
 //! 2. `leases.rs` finds the leases of that node, and `renewal.rs` leaves them out of all further
 //!    renewals.
 //! 3. The driver can't tell a crashed node from one that is cut off and still serves. So
