@@ -1,6 +1,6 @@
 //! Incidents: short scripts of faults that belong together, such as a network split that is
 //! followed by a restore of the store. Independent random faults would almost never meet in the
-//! right order and at the right times, so `swarm.rs` adds incidents to its schedules.
+//! right order and at the right times, so `swarm/schedule.rs` adds incidents to its schedules.
 //!
 //! Most methods of [`Incident`] are one such script, with random details. Their times are mostly
 //! percentages of the lease interval: `self.time(30..=90)` draws 30 % to 90 % of it.

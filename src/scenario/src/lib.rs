@@ -6,8 +6,8 @@
 //! runs a scenario.
 //!
 //! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored
-//! cluster and its scenario. [`Operation`] is a fault or another event, and `swarm.rs` draws the
-//! operations of a seed.
+//! cluster and its scenario. [`Operation`] is a fault or another event, and `swarm/` draws the
+//! settings and the operations of a seed.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]
