@@ -5,7 +5,8 @@
 //! the feature of that name. [`backup`] copies any store to a file and back, [`atomic_file`]
 //! replaces files safely, and [`temporary`] has directories that don't outlast a killed process.
 //!
-//! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction.
+//! Begin at [`sled::SledStore`]; `sled/database/mod.rs` commits a transaction, and the files beside
+//! it compact the history and recover after a crash.
 //! `tests/store/contract.rs` runs the same tests on each implementation, also on the one in memory.
 //! docs/STORE.md describes the guarantees and the keys.
 

@@ -1,5 +1,5 @@
 //! [`Commit`] turns the writes of a transaction into the rows of sled that store them.
-//! `database.rs` then writes these rows. A restore or an import collects many entries in one
+//! `database/` then writes these rows. A restore or an import collects many entries in one
 //! commit.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! [`SledStore`], a metastorage on a local disk, for a cluster whose drivers run in one process.
-//! This file is the public interface, and `database.rs` does the work.
+//! This file is the public interface, and `database/` does the work.
 //!
 //! The store keeps its data in sled 0.34 as key-value pairs, which this module calls *rows*. The
 //! value of a row is its *record*. Each version of a key has a row, and so does each revision's
@@ -13,7 +13,8 @@
 //! them.
 //!
 //! A thread deletes compacted history in *slices*, which are so small that commits hardly wait.
-//! `rows.rs` describes the rows, `database.rs` the recovery, and docs/STORE.md the guarantees.
+//! `rows.rs` describes the rows, `database/recovery.rs` the recovery, and docs/STORE.md the
+//! guarantees.
 
 mod chunks;
 mod commit;

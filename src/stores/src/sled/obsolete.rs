@@ -1,6 +1,7 @@
-//! Finds the rows of sled that a compaction has made unreadable, so that `database.rs` can delete
-//! them. [`ObsoleteRows`] is one *slice* of them: as many as can be deleted without holding up
-//! commits for long. [`SupersededCache`] saves most of the reads that finding them would take.
+//! Finds the rows of sled that a compaction has made unreadable, so that `database/compaction.rs`
+//! can delete them. [`ObsoleteRows`] is one *slice* of them: as many as can be deleted without
+//! holding up commits for long. [`SupersededCache`] saves most of the reads that finding them would
+//! take.
 
 use std::collections::{BTreeMap, VecDeque};
 

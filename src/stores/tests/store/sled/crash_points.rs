@@ -1,5 +1,5 @@
 //! The files that a crash or a failed write leaves at one point, built by hand, and what the next
-//! open makes of them. The steps are numbered as in the comment of `src/sled/database.rs`.
+//! open makes of them. The steps are numbered as in `src/sled/database/recovery.rs`.
 //!
 //! The tables list all points with their tests, some of which are in other files. The tests whose
 //! names begin with `kill` end a real process at random times, and `power_loss.rs` covers the

@@ -1,5 +1,5 @@
-//! [`Database`] does the work behind `SledStore`: it commits transactions, answers reads, deletes
-//! compacted history, and repairs the store when it is opened after a crash.
+//! [`Database`] does the work behind `SledStore`: it commits transactions and answers reads.
+//! [`compaction`] deletes old history, and [`recovery`] repairs the store when it is opened.
 //!
 //! A commit is *direct* if its rows are written to sled at once. Otherwise they wait in memory, in
 //! the *overlay*, until many are moved to sled together. Such a commit is either *logged*, which
@@ -39,36 +39,12 @@
 //!   them and writes the revision file.
 //! * A **deferred commit** is used at full speed. The store only inserts the chunks and adds the
 //!   rows to the overlay.
-//!
-//! # How the store is opened
-//!
-//! First, sled opens its file and overwrites all free segments. On Linux, the store syncs `db`
-//! before and after this.
-//!
-//! The store then takes the following steps, most of them in [`Database::recover`]. The tests in
-//! `tests/store/sled/crash_points.rs` list the crash that each step repairs.
-//!
-//! 1. If the store is suspect and there is a redo file, it applies that file.
-//! 2. It reads the current revision from sled, and loads any later commits from the commit log into
-//!    the overlay. It refuses to open if a newer commit follows an invalid one, or if the log is
-//!    missing although the revision file exists.
-//! 3. If the store is suspect, it removes from sled all rows that are newer than the last complete
-//!    revision. It then syncs, and gives the marker its normal name again.
-//! 4. It removes the redo file.
-//! 5. It compares the recovered revision with the revision file. If the file has a later revision,
-//!    data was lost, and the store refuses to open. Otherwise it updates the file.
-//! 6. It cuts any incomplete commit off the commit log, and removes the chunks of revisions that
-//!    were not committed.
-//! 7. It continues any unfinished deletion of old history. `run` and `driver` also defragment a
-//!    file that is mostly free, after they have checked their settings.
-//!
-//! **Recovery does not cover every double fault.** After a failed write, the store renames the
-//! marker, and syncs the redo file and the directory. A failing disk can refuse these steps too. If
-//! the marker is not renamed, or if the machine crashes without a successful sync, the next start
-//! may keep a part of the write batch. Run `leasehold verify` in both cases.
+
+mod compaction;
+mod recovery;
 
 use std::cell::Cell;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
@@ -87,10 +63,10 @@ use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker, sync_directory};
-use crate::sled::error::{Health, file_error, read_error};
+use crate::sled::error::{Health, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
-use crate::sled::obsolete::{ObsoleteRows, SupersededCache, SupersededVersions};
+use crate::sled::obsolete::{SupersededCache, SupersededVersions};
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
@@ -196,106 +172,6 @@ impl Writer {
 }
 
 impl Database {
-    /// Takes over an open sled database, reads its position and completes interrupted operations.
-    /// The comment of this module lists the steps.
-    pub(crate) fn recover(
-        path: &Path,
-        options: SledOptions,
-        db: GuardedDb,
-    ) -> Result<Self, StoreError> {
-        let file = path.join("db");
-        let file = OpenOptions::new()
-            .write(true)
-            .open(&file)
-            .map_err(|error| file_error("open", &file, error))?;
-        let marker = StoreMarker::new(path);
-        let redo_file = RedoFile::new(path);
-        if marker.is_suspect()
-            && let Some(failed) = redo_file.read()?
-        {
-            // The last process failed while it wrote the overlay to sled, so sled may have only a
-            // part of it. Write all its rows again from the redo file. That needs no atomic batch,
-            // because the file stays until they are synced. See the test
-            // `failed_move_is_completed_from_the_redo_file`.
-            failed.write_each_row(&db).map_err(read_error)?;
-        }
-        let rows = Rows(Tree {
-            sled: &db,
-            overlay: &Overlay::default(),
-            rows_read: &Cell::default(),
-        });
-        let compacted = rows.read_number(rows::COMPACTED_ROW)?.unwrap_or(0);
-        let last = rows.first_event(true)?.unwrap_or(0);
-        let written_bytes = rows.read_number(rows::BYTES_ROW)?.unwrap_or(0);
-        let room_bytes = rows.read_number(rows::ROOM_ROW)?.unwrap_or(0);
-        let mut position = Position {
-            revision: last.max(compacted),
-            compacted,
-        };
-        let mut logged_position = position;
-        let (log, logged) = CommitLog::open(path, &mut logged_position)?;
-        let highest_key = Rows(Tree {
-            overlay: &logged,
-            ..rows.0
-        })
-        .highest_key()?;
-        let database = Self {
-            path: path.to_owned(),
-            marker,
-            redo_file,
-            durable_revision: DurableRevision::open(path)?,
-            position: Monitor::default(),
-            last_event: Mutex::default(),
-            health: Health::default(),
-            max_slice_rows: AtomicUsize::new(0),
-            write_lock: FairMutex::new(Writer {
-                space: SpaceChecker::new(options.free_space),
-                log,
-                has_deferred: false,
-                large_value_bytes: 0,
-                room_bytes,
-                latest: LatestVersions::new(highest_key),
-                superseded: SupersededCache::default(),
-                version_bytes: written_bytes.saturating_add(rows::inserted_version_bytes(&logged)?),
-            }),
-            options,
-            db,
-            file,
-            overlay: RwLock::default(),
-            temporary_directory: None,
-        };
-        if database.marker.is_suspect() {
-            // A write failed or a restore was interrupted, so sled may have rows of a revision that
-            // was never acknowledged. See the test
-            // `incomplete_transaction_is_removed_after_a_failed_write`.
-            position = database.remove_partial_write(position)?;
-        }
-        // If the commit log has commits that sled lacks, they are the newest ones. They don't build
-        // on a partial write, because each write to sled either starts with an empty log or
-        // includes all of the log.
-        if logged.bytes() > 0 {
-            position = logged_position;
-        }
-        let removed = database.redo_file.remove();
-        removed.map_err(|error| file_error("remove a file in", path, error))?;
-        *database.overlay.write().map_err(|_| poisoned_error())? = logged;
-        database.durable_revision.check(position.revision)?;
-        let cut = database.lock_writer()?.log.cut_invalid_end();
-        cut.map_err(|error| file_error("truncate a file in", path, error))?;
-        // Chunks are inserted before the rows that refer to them, so a crash during a commit or an
-        // import can leave chunks of a revision that does not exist. See the test
-        // `value_of_an_unfinished_commit_is_removed_at_the_start`.
-        chunks::remove_from(&database.db, position.revision + 1).map_err(read_error)?;
-        if position.revision == 0 {
-            database.lock_writer()?.version_bytes = 0;
-        }
-        *database.position.lock()? = position;
-        if !database.logs_commits() {
-            database.move_overlay_to_sled(&mut *database.lock_writer()?)?;
-        }
-        Ok(database)
-    }
-
     fn with_rows<T>(
         &self,
         read: impl FnOnce(&Rows<'_>) -> Result<T, StoreError>,
@@ -481,114 +357,6 @@ impl Database {
         Ok(decision.outcome)
     }
 
-    /// Makes the history up to a revision unreadable. [`delete_slice`](Self::delete_slice) deletes
-    /// it.
-    pub(crate) fn compact(&self, revision: Revision) -> Result<(), StoreError> {
-        let mut writer = self.lock_writer()?;
-        if !self.position()?.needs_compaction(revision)? {
-            return Ok(());
-        }
-        if !writer.has_deferred {
-            writer.space.check_compaction(&self.path)?;
-        }
-        let mut commit = Commit::default();
-        commit.set_compacted(revision);
-        let after = Position {
-            compacted: revision,
-            ..self.position()?
-        };
-        self.commit(&mut writer, after, commit)?;
-        self.position.lock()?.compacted = revision;
-        self.position.notify();
-        Ok(())
-    }
-
-    pub(crate) fn is_short_of_space(&self) -> Result<bool, StoreError> {
-        Ok(self.lock_writer()?.space.is_short(&self.path))
-    }
-
-    /// Compacts the history up to a revision on a nearly full disk, and lets later writes use the
-    /// space of that history. sled reuses the space inside its file, but does not return it to the
-    /// disk, so the check of the free disk space would still refuse writes. This therefore first
-    /// stores how much data the file has held, and writes are allowed up to that amount.
-    pub(crate) fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
-        let mut writer = self.lock_writer()?;
-        writer.space.check_compaction(&self.path)?;
-        writer.room_bytes = writer.room_bytes.max(writer.version_bytes);
-        let mut commit = Commit::default();
-        commit.rows.insert(
-            rows::ROOM_ROW,
-            rows::encode_number(rows::ROOM_ROW, writer.room_bytes),
-        );
-        self.move_overlay_to_sled(&mut writer)?;
-        self.write_to_sled(&mut writer, commit)?;
-        drop(writer);
-        self.compact(revision)
-    }
-
-    /// Deletes one slice of the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`]
-    /// rows are read or deleted. Returns whether there is more.
-    ///
-    /// The large values of a revision are deleted first. Its versions and its event, the list of
-    /// its keys, then go together. So after a crash the oldest remaining event shows where to
-    /// continue.
-    pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
-        let mut writer = self.lock_writer()?;
-        let obsolete = self.read(|rows, position| {
-            ObsoleteRows::find(
-                rows,
-                &mut writer.superseded,
-                position.compacted,
-                ROWS_PER_SLICE,
-            )
-        })?;
-        if obsolete.rows.is_empty() {
-            return Ok(false);
-        }
-        if !writer.has_deferred {
-            writer.space.check_compaction(&self.path)?;
-        }
-        self.count_slice(obsolete.row_count);
-        let has_more = obsolete.has_more;
-        self.run_write(|| self.delete(&mut writer, obsolete))?;
-        Ok(has_more)
-    }
-
-    fn delete(&self, writer: &mut Writer, obsolete: ObsoleteRows) -> Result<(), StoreError> {
-        if !obsolete.large_values.is_empty() {
-            // Wait for the reads that began before the compaction, because they may still need
-            // these values.
-            drop(self.overlay.write().map_err(|_| poisoned_error())?);
-            // Large values are removed from sled at once. If the new compacted revision is still
-            // only in the overlay, write it to sled first. Otherwise a crash could make revisions
-            // readable again whose values are gone.
-            let is_deferred =
-                |rows: &Rows<'_>| Ok(rows.0.overlay.inserted().contains_key(rows::COMPACTED_ROW));
-            if self.with_rows(is_deferred)? {
-                self.move_overlay_to_sled(writer)?;
-            }
-        }
-        for chunked in obsolete.large_values {
-            let removed = chunked.remove(&self.db);
-            removed.map_err(|error| self.record_write_error(error))?;
-        }
-        let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
-        for row in obsolete.rows {
-            overlay.remove(row);
-        }
-        let fills_slice = overlay.removed_count() >= ROWS_PER_SLICE;
-        drop(overlay);
-        writer.version_bytes = writer.version_bytes.saturating_sub(obsolete.version_bytes);
-        // The deletions can wait in the overlay if later commits will take them to sled. That does
-        // not happen if commits bypass the overlay, or if a full disk has stopped them.
-        let has_later_commits = self.options.defer_sync
-            || (self.logs_commits() && writer.space.check_write(&self.path).is_ok());
-        if fills_slice || !has_later_commits {
-            self.move_overlay_to_sled(writer)?;
-        }
-        Ok(())
-    }
-
     fn is_overlay_full(&self, writer: &Writer) -> Result<bool, StoreError> {
         let overlay = self.overlay.read().map_err(|_| poisoned_error())?;
         let bytes = overlay.bytes() + writer.large_value_bytes;
@@ -743,66 +511,6 @@ impl Database {
         let _ = self.redo_file.sync();
         let _ = sync_directory(&self.path);
         self.health.record_error(error)
-    }
-
-    /// Removes the rows of an unacknowledged transaction or import, and clears the suspect marker.
-    /// Returns the corrected position.
-    ///
-    /// After a crash sled recovers a batch completely or not at all, but after a failed write it
-    /// may recover a part of it. Only the last transaction can be affected.
-    fn remove_partial_write(&self, mut position: Position) -> Result<Position, StoreError> {
-        if position.revision > position.compacted && !self.is_complete(position.revision)? {
-            position.revision -= 1;
-        }
-        self.delete_after(position)?;
-        self.db.flush().map_err(read_error)?;
-        let synced = self.file.sync_all();
-        synced.map_err(|error| file_error("sync", &self.path, error))?;
-        self.marker.set_suspect(false)?;
-        // Without this sync, a crash could undo the renaming of the marker. The next start would
-        // then apply the redo file over later writes.
-        sync_directory(&self.path)?;
-        Ok(position)
-    }
-
-    /// Whether all rows of a revision exist and are intact.
-    fn is_complete(&self, revision: Revision) -> Result<bool, StoreError> {
-        let check = |rows: &Rows<'_>| {
-            for key in &*rows.changed_keys(revision)? {
-                let version = rows.newest(key, revision)?;
-                let Some(version) = version.filter(|version| version.mod_revision == revision)
-                else {
-                    return Ok(false);
-                };
-                if let Some(value) = &version.value {
-                    rows.load_value(value)?;
-                }
-            }
-            Ok(true)
-        };
-        match self.with_rows(check) {
-            Err(StoreError::Damaged(_)) => Ok(false),
-            result => result,
-        }
-    }
-
-    /// Deletes the rows of all revisions after `position`, except for chunks. If this is
-    /// interrupted, the next start repeats it, because the store is still marked as suspect.
-    fn delete_after(&self, position: Position) -> Result<(), StoreError> {
-        let next = position.revision + 1;
-        let versions = rows::version_prefix(&[])..rows::versions_end();
-        for row in self.db.range(versions) {
-            let (row, _) = row.map_err(read_error)?;
-            if rows::split_version_row(&row)?.1 >= next {
-                self.db.remove(&row).map_err(read_error)?;
-            }
-        }
-        let events = rows::event_row_range(next..=Revision::MAX);
-        for row in self.db.range(events) {
-            let (row, _) = row.map_err(read_error)?;
-            self.db.remove(&row).map_err(read_error)?;
-        }
-        Ok(())
     }
 }
 
