@@ -28,14 +28,15 @@
 //!
 //! The components share a `Context`, which has the time, the random generator and the event queue.
 //! Each component owns its other state, and none of them uses [`Cluster`]. The methods of
-//! [`Cluster`] are in this file and in seven more:
+//! [`Cluster`] are in this file and in nine more:
 //!
 //! * `routing` passes the outputs of one process on to the others;
 //! * `packets` moves bytes between the connections and the processes at their ends;
-//! * `lifecycle` starts, stops and upgrades processes;
+//! * `lifecycle` starts, stops and upgrades processes, and `pauses` pauses them;
 //! * [`operations`] carries out the operations, and `schedule` decides when they run;
 //! * `mistakes` simulates the mistakes of operators;
-//! * `commands` sends an operator's commands to the drivers.
+//! * `commands` sends an operator's commands to the drivers;
+//! * `accessors` lets the caller and the observers read the state.
 //!
 //! A few words recur in all these files:
 //!
@@ -48,6 +49,7 @@
 
 #![deny(clippy::disallowed_types)]
 
+mod accessors;
 mod clients;
 mod commands;
 mod connections;
@@ -62,6 +64,7 @@ pub mod operations;
 pub mod outages;
 pub mod outcomes;
 mod packets;
+mod pauses;
 pub mod process;
 pub(crate) mod queue;
 mod routing;
@@ -73,27 +76,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::election::Role;
-use leasehold_driver::messages::{Input, LeaseWait};
+use leasehold_driver::DriverInput;
+use leasehold_driver::messages::Input;
 use leasehold_driver::store_call::CallId;
-use leasehold_driver::{Driver, DriverInput};
-use leasehold_exchange::stats::{Peer, TrafficCounts};
+use leasehold_exchange::stats::TrafficCounts;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::dictionary::DictionaryNode;
-use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
-use leasehold_format::model::lease::Lease;
+use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::CommandId;
-use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::outages::StoredOutages;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica;
-use leasehold_scenario::{Process, ProcessNames, ProcessSelector, Progress, Scenario, holder_ids};
+use leasehold_scenario::{Process, ProcessNames, Progress, Scenario, holder_ids};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -103,13 +103,11 @@ use crate::cluster::connections::Connections;
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::leaders::Leaders;
-use crate::cluster::network::{MessageCounts, Network};
+use crate::cluster::network::Network;
 use crate::cluster::ongoing::OngoingOperations;
 use crate::cluster::outcomes::Outcomes;
-use crate::cluster::process::{
-    Mailbox, NodeProcess, ProcessClock, SimulatedDriver, StoreProcess, node_index,
-};
-use crate::cluster::serving::{Guard, ServingState};
+use crate::cluster::process::{NodeProcess, ProcessClock, SimulatedDriver, StoreProcess};
+use crate::cluster::serving::ServingState;
 use crate::cluster::voters::Voters;
 
 /// A constant that is mixed into the scenario's seed when a cluster starts on an empty store. Its
@@ -377,29 +375,6 @@ impl Cluster {
         !matches!(event, Event::Resumed(_))
             && self.paused_mailbox(event).is_none()
             && self.is_current(event)
-    }
-
-    /// Deals with an event that can't be handled at once. If its process is paused, the event is
-    /// put into the *mailbox* of that process, where it waits for the end of the pause. If the
-    /// process has stopped or restarted, the event is dropped.
-    ///
-    /// For [`Event::Resumed`], which ends a pause, this returns the oldest event from the mailbox.
-    fn defer_or_resume(&mut self, event: Event) -> Option<Event> {
-        if let Event::Resumed(process) = event {
-            return self.resume(process).filter(|event| self.is_current(event));
-        }
-        if let Some(mailbox) = self.paused_mailbox(&event) {
-            mailbox.defer(event);
-        }
-        None
-    }
-
-    /// If an event is for a paused process, returns that process's mailbox, in which its events
-    /// wait until the pause ends.
-    #[inline]
-    fn paused_mailbox(&mut self, event: &Event) -> Option<&mut Mailbox> {
-        self.mailbox(event.process()?)
-            .filter(|mailbox| mailbox.is_paused())
     }
 
     /// Handles an event from [`next_event`](Self::next_event). Returns the outputs in order.
@@ -745,337 +720,9 @@ impl Cluster {
         }
     }
 
-    fn mailbox(&mut self, process: Process) -> Option<&mut Mailbox> {
-        match process {
-            Process::Store => Some(&mut self.store.mailbox),
-            Process::Driver(index) => self
-                .drivers
-                .get_mut(index)
-                .map(|driver| &mut driver.mailbox),
-            Process::Node(index) => self.nodes.get_mut(index).map(|node| &mut node.mailbox),
-        }
-    }
-
-    /// Pauses a process. Events that arrive during the pause wait in its mailbox, and the process
-    /// handles them when it resumes.
-    fn pause(&mut self, process: Process, duration: Duration) {
-        let until = self.ctx.now + duration;
-        if let Some(mailbox) = self.mailbox(process) {
-            mailbox.pause(until);
-            self.ctx.schedule(until, Event::Resumed(process));
-        }
-    }
-
-    /// The events for a paused process wait in its mailbox. If the pause is over, this takes the
-    /// oldest of them, and schedules another [`Event::Resumed`] to fetch the next one. Returns
-    /// `None` if the mailbox is empty, or if another pause has extended this one.
-    fn resume(&mut self, process: Process) -> Option<Event> {
-        let now = self.ctx.now;
-        let event = self.mailbox(process)?.resume(now);
-        // A *freeze* is a pause that also stops the monotonic clock of the process, so let that
-        // clock run again. The call of `connected` gives a node the time of its wall clock, which
-        // has kept running. From the difference, the node can tell that it was frozen.
-        if event.is_some() || !self.mailbox(process)?.is_paused() {
-            match process {
-                Process::Node(index) => {
-                    self.nodes[index].monotonic.resume(now);
-                    self.nodes[index].connected(now);
-                }
-                Process::Driver(index) => self.drivers[index].monotonic.resume(now),
-                Process::Store => {}
-            }
-        }
-        match event {
-            Some(_) => self.ctx.schedule(now, Event::Resumed(process)),
-            None => self.update_serving(),
-        }
-        event
-    }
-
-    fn resume_all(&mut self) {
-        let now = self.ctx.now;
-        let drivers = (0..self.drivers.len()).map(Process::Driver);
-        let nodes = (0..self.nodes.len()).map(Process::Node);
-        for process in drivers.chain(nodes).chain([Process::Store]) {
-            let mailbox = self.mailbox(process);
-            // A process that is still paused at the scenario's `heal` resumes early. The scenario
-            // `node-crashes-as-freeze-ends` reaches this.
-            if mailbox.is_some_and(|mailbox| mailbox.end_pause(now)) {
-                self.ctx.schedule(now, Event::Resumed(process));
-            }
-        }
-    }
-
     fn start_store(&mut self) {
         if self.store.start() {
             self.resume_streams();
         }
-    }
-}
-
-impl Cluster {
-    /// The current simulated time. It is the true time, from which the clock of each process can
-    /// differ.
-    pub fn now(&self) -> ClusterTime {
-        self.ctx.now
-    }
-
-    /// The simulated time at which this run started.
-    pub fn started_at(&self) -> ClusterTime {
-        self.ctx.started_at
-    }
-
-    /// The scenario, with the current settings.
-    pub fn scenario(&self) -> &Scenario {
-        &self.ctx.scenario
-    }
-
-    /// The scenario as it was at the start, without later changes of its settings. Its timings,
-    /// such as the lease interval, are the shortest of the run, because the operation
-    /// `scale-timings` never sets shorter ones.
-    #[doc(hidden)]
-    pub fn first_scenario(&self) -> &Scenario {
-        &self.ctx.first_scenario
-    }
-
-    /// A hash of all events that a [`Simulation`](crate::Simulation) has handled so far. Two runs
-    /// of the same scenario with the same seed have the same hash.
-    pub fn trace_hash(&self) -> u64 {
-        self.ctx.trace.value()
-    }
-
-    /// The number of partitions that no node serves at the moment.
-    pub fn unserved_count(&self) -> usize {
-        self.serving.unserved_count()
-    }
-}
-
-// Observers and the daemon read the state of the cluster through these methods.
-#[doc(hidden)]
-impl Cluster {
-    /// The name by which scenarios and reports refer to a process, such as `node2` or `driver1`.
-    pub(crate) fn name_of(&self, process: Process) -> String {
-        self.names.name(ProcessSelector::One(process))
-    }
-
-    /// Which nodes are draining or removed.
-    pub fn member_states(&self) -> &MemberStates {
-        self.catalog.members()
-    }
-
-    /// The groups whose lease a draining node keeps, because no other node can take it.
-    pub fn kept_by(&self, node: &str) -> &[GroupId] {
-        self.main_driver()
-            .map_or(&[], |driver| driver.placement().kept_by(node))
-    }
-
-    /// Whether a node can take leases, as the active driver judges it.
-    pub fn can_take_leases(&self, node: &str) -> bool {
-        self.main_driver()
-            .is_some_and(|driver| driver.placement().can_take_leases(node))
-    }
-
-    /// When a node has returned after a failure or a stop, the active driver waits for a while
-    /// before it moves leases to that node to balance the numbers of leases. Returns the time that
-    /// is left of that wait, or `None` if the driver is not waiting.
-    pub fn trusted_in(&self, node: &str) -> Option<Duration> {
-        self.main_driver()?.placement().trusted_in(node)
-    }
-
-    /// All nodes: up, down or removed.
-    pub fn nodes(&self) -> &[NodeProcess] {
-        &self.nodes
-    }
-
-    pub(crate) fn node(&self, name: &str) -> Option<&NodeProcess> {
-        self.nodes.get(node_index(&self.nodes, name)?)
-    }
-
-    /// The cluster's current tables, members and settings, and the replicas of each group.
-    pub fn catalog(&self) -> &Arc<Catalog> {
-        &self.catalog
-    }
-
-    /// Whether the cluster was created again with a new generation, but [`Self::catalog`] still
-    /// describes the previous generation. That lasts until the simulator copies the catalog of a
-    /// driver that belongs to the new generation.
-    pub(crate) fn is_catalog_outdated(&self) -> bool {
-        self.catalog.record().identity.generation < self.first_catalog.record().identity.generation
-    }
-
-    /// The simulator's record of which groups the nodes really serve, and of the outages that it
-    /// has measured.
-    pub fn serving(&self) -> &ServingState {
-        &self.serving
-    }
-
-    /// The nodes that are up. If they are connected to the drivers, this is the view of the active
-    /// driver. If they watch the store, it is the view of the simulated membership service.
-    pub(crate) fn topology(&self) -> &Topology {
-        let driver = self
-            .main_driver()
-            .filter(|_| !self.ctx.scenario.rules().nodes_watch_store);
-        driver.map_or(&self.topology, Driver::topology)
-    }
-
-    /// The last batch that the store has sent to its watchers.
-    pub(crate) fn watched_batch(&self) -> Option<&WatchedBatch> {
-        self.store.latest()
-    }
-
-    /// Role of each driver; `None` for a driver that is down.
-    pub fn driver_roles(&self) -> impl Iterator<Item = Option<Role>> {
-        self.drivers.iter().map(SimulatedDriver::role)
-    }
-
-    /// Whether the driver with this index is paused. The cause can be a `pause-driver` or
-    /// `freeze-driver` fault, or a pause of the node on which the driver runs.
-    pub fn is_driver_paused(&self, index: usize) -> bool {
-        let driver = self.drivers.get(index);
-        driver.is_some_and(|driver| driver.mailbox.is_paused())
-    }
-
-    /// Whether a fault of the network keeps a process from doing its work. A driver is cut off if
-    /// its link to the store is blocked in either direction. A node is cut off if that is true of
-    /// its link to the driver that was active last. A node that watches the store is also cut off
-    /// if its link to the store is blocked.
-    pub fn is_cut_off(&self, process: Process) -> bool {
-        let is_cut =
-            |other| self.network.is_cut(process, other) || self.network.is_cut(other, process);
-        match process {
-            Process::Node(_) => {
-                let watches_store = self.scenario().rules().nodes_watch_store;
-                is_cut(Process::Driver(self.writing_driver))
-                    || (watches_store && is_cut(Process::Store))
-            }
-            Process::Driver(_) => is_cut(Process::Store),
-            Process::Store => false,
-        }
-    }
-
-    /// The number of groups for which the active driver has found no node that could take the
-    /// lease, for example because all their replicas are down.
-    pub fn groups_without_candidate(&self) -> usize {
-        self.main_driver()
-            .map_or(0, |driver| driver.placement().groups_without_candidate())
-    }
-
-    /// An active driver that can't rule out that the store has lost leases holds back new leases
-    /// until the lost ones have expired. Returns the reason for that wait and the time that is left
-    /// of it, or `None` if the driver is not waiting.
-    pub fn lease_wait(&self) -> Option<LeaseWait> {
-        self.main_driver()?.placement().lease_wait()
-    }
-
-    pub(crate) fn group_count(&self) -> u64 {
-        self.catalog.tables().group_count()
-    }
-
-    pub(crate) fn message_counts(&self) -> MessageCounts {
-        self.network.counts()
-    }
-
-    /// Traffic of the connections between drivers and nodes so far.
-    pub fn exchange_counts(&self) -> TrafficCounts {
-        let mut counts = self.stopped_traffic.clone();
-        for driver in self
-            .drivers
-            .iter()
-            .filter_map(|driver| driver.running.as_ref())
-        {
-            counts.merge(&driver.endpoint().counts());
-        }
-        counts
-    }
-
-    /// The nodes that have ever connected to the active driver.
-    pub fn exchange_peers(&self) -> Vec<Peer> {
-        let in_flight = |id| self.connections.in_flight(id, Process::Driver(0));
-        self.main_driver()
-            .map_or(Vec::new(), |driver| driver.endpoint().peers(in_flight))
-    }
-
-    /// Number of client requests that no node served.
-    pub fn unserved_requests(&self) -> u64 {
-        self.clients.unserved
-    }
-
-    /// The longest lease interval that was configured at any time in this run.
-    pub(crate) fn longest_lease(&self) -> Duration {
-        self.longest_lease
-    }
-
-    /// The time at which all faults and their delayed effects are over, or `None` before the
-    /// scenario's `heal`. It can be later than the `heal`, and so in the future, if the store was
-    /// still working on slow requests then, or if delayed watch events were still on their way.
-    pub(crate) fn healed_at(&self) -> Option<ClusterTime> {
-        self.healed_at
-    }
-
-    /// The time that `slow-store` adds to each request at the moment.
-    pub fn injected_store_delay(&self) -> Duration {
-        self.store.injected_delay(self.now())
-    }
-
-    /// Whether an accepted lease is meant to expire instead of being renewed. That is so if the
-    /// lease was denied, if its group was dropped, or if its holder has announced a stop, has lost
-    /// its replica of the group, or reports that the service which it runs is down.
-    pub fn is_planned_end(&self, lease: &Lease) -> bool {
-        let holder = self.node(&lease.holder_name);
-        !lease.prolongable
-            || holder.is_some_and(|node| !node.expects_renewal(lease.group, &self.catalog))
-    }
-
-    /// The processes of the drivers, with the faults that were injected into them.
-    pub(crate) fn drivers(&self) -> &[SimulatedDriver] {
-        &self.drivers
-    }
-
-    /// Whether a fault was injected but has not struck yet. For example, `drop-ack` waits for the
-    /// next batch write, and `crash-driver` can wait for a certain step of the driver.
-    pub(crate) fn has_armed_faults(&self) -> bool {
-        self.store.faults.is_armed()
-            || self
-                .drivers
-                .iter()
-                .any(|driver| driver.crash_trigger.is_some())
-    }
-
-    /// The network, with the faults of its links.
-    pub(crate) fn network(&self) -> &Network {
-        &self.network
-    }
-
-    /// The process of the store, with the faults that were injected into it.
-    pub(crate) fn store_process(&self) -> &StoreProcess {
-        &self.store
-    }
-
-    /// Asks the node with this index for a guard, as a client would, and ends the request at once.
-    /// Returns `None` if the node does not serve the group. The call has no effect on later events,
-    /// so an observer can make it at any time.
-    pub(crate) fn request(&mut self, node: usize, group: GroupId) -> Option<Guard> {
-        self.nodes
-            .get_mut(node)?
-            .request(self.ctx.now, group, false)
-    }
-
-    /// The driver whose view is shown to observers: the active one, or else the first one that is
-    /// up.
-    fn main_driver(&self) -> Option<&Driver> {
-        self.drivers
-            .get(self.active_or_first_driver()?)?
-            .running
-            .as_ref()
-    }
-
-    /// The first driver that considers itself active; if there is none, the first that is up.
-    fn active_or_first_driver(&self) -> Option<usize> {
-        let active = self.drivers.iter().position(SimulatedDriver::is_active);
-        active.or_else(|| {
-            self.drivers
-                .iter()
-                .position(|driver| driver.running.is_some())
-        })
     }
 }
