@@ -13,6 +13,7 @@ use leasehold_scenario::Process;
 
 use crate::cluster::Cluster;
 use crate::cluster::network::FaultKind;
+use crate::cluster::process::{NodeProcess, SimulatedDriver};
 
 /// How well a process or a link works. The variants are ordered from best to worst, so `max` gives
 /// the worse of two.
@@ -100,156 +101,25 @@ impl Faults {
     /// `longest` has the longest ones that any process may still be using.
     pub(crate) fn of(cluster: &Cluster, longest: &Timings) -> Self {
         let now = cluster.now();
-        let scenario = cluster.first_scenario();
-        let drivers = cluster.drivers();
-        let network = cluster.network();
         let store = cluster.store_process();
-        // A link still counts as working if faults delay a round trip by at most this time.
-        let max_delay = scenario.timings.tick.min(scenario.failures.detection) / 8;
-        // A link with a longer delay than this counts as `Blocked`, and not merely as `Unreliable`.
-        // The limit is higher for a driver's link to the store. With a delay of up to a lease
-        // interval, a driver still gets some renewals to the nodes in time, so partitions are
-        // served and interrupted again and again. See the scenario
-        // `slow-driver-and-isolated-standby`.
-        let blocking_delay = |from| match from {
-            Process::Driver(_) => longest.lease_interval,
-            _ => (longest.lease_interval / 2).floor_millis() + longest.tick,
-        };
-        let mut link_delay = Duration::ZERO;
-        // Judges the link between two processes by the faults in both directions. `is_stream` is
-        // true for a connection, which keeps its messages in order but can be broken by a corrupted
-        // packet.
-        let mut link = |from, to, is_stream: bool| {
-            let (mut health, mut delay, mut jitter) = (Working, Duration::ZERO, Duration::ZERO);
-            for kind in network
-                .effects_on(from, to, now)
-                .chain(network.effects_on(to, from, now))
-            {
-                match kind {
-                    FaultKind::Cut | FaultKind::Clog => {
-                        return if network.is_cut(from, to) {
-                            Down
-                        } else {
-                            Blocked
-                        };
-                    }
-                    FaultKind::Lose(_) => health = Unreliable,
-                    // A corrupted packet breaks the connection, and the node has to reconnect. See
-                    // the test `corrupted_packets_are_detected_and_the_node_reconnects`.
-                    FaultKind::Corrupt(_) if is_stream => health = Unreliable,
-                    FaultKind::Slow(extra) => delay += extra,
-                    FaultKind::Reorder(extra) if !is_stream => jitter += extra,
-                    _ => {}
-                }
-            }
-            if delay > blocking_delay(from) {
-                return Blocked;
-            } else if delay + jitter > max_delay {
-                return Unreliable;
-            }
-            link_delay = link_delay.max(delay + jitter);
-            health
-        };
-        let is_watch_late = |to| {
-            network
-                .effects_on(Process::Store, to, now)
-                .any(|kind| matches!(kind, FaultKind::CutWatch | FaultKind::LagWatch(_)))
-        };
-        let is_beyond_skew =
-            |ahead: SignedDuration| ahead.unsigned_abs() > scenario.timings.max_skew;
-        let errors = cluster.nodes().iter().map(|node| node.clock.error(now));
-        let first_error = errors.clone().next().unwrap_or_default();
-        // If the wall clocks of all nodes have the same error, they still agree with each other, so
-        // the cluster must keep working. Only a clock with another error counts as wrong. See the
-        // scenario `wrong-clocks-at-restart`.
-        let usual_error = if errors.len() > 1 && errors.clone().all(|error| error == first_error) {
-            first_error
-        } else {
-            SignedDuration::ZERO
-        };
-
+        let mut scan = FaultScan::new(cluster, longest);
         let mut faults = Self {
             is_store_down: !store.accepts_writes(now),
             store_delay: store.injected_delay(now),
-            has_old_release: scenario.exchange.max_version < HANDOVER_VERSION,
+            has_old_release: cluster.first_scenario().exchange.max_version < HANDOVER_VERSION,
             ..Self::default()
         };
-        for (index, driver) in drivers.iter().enumerate() {
-            let has_wrong_clock = driver.clock_error != SignedDuration::ZERO
-                && driver.clock.error(now) != usual_error;
-            // A driver that has halted by itself (`has_failed`) does not count as down, because no
-            // injected fault explains that, and so it must not get a budget. A driver that has read
-            // its time from a wrong wall clock counts as down although it runs, because the checker
-            // does not demand that such a driver becomes active.
-            let health = if (driver.running.is_none() && !driver.has_failed)
-                || driver.mailbox.is_paused()
-                || has_wrong_clock
-            {
-                Down
-            } else if now < driver.blocked_until {
-                Blocked
-            } else if is_beyond_skew(driver.clock.ahead(now)) {
-                // The driver's clock is off by more than the maximum skew, which the cluster is not
-                // designed for. The test
-                // `checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew` reaches
-                // this.
-                Unreliable
-            } else {
-                Working
-            };
+        for (index, driver) in cluster.drivers().iter().enumerate() {
             faults.driver_clock_errors = faults.driver_clock_errors + driver.clock.error(now);
             faults.has_old_release |= driver.exchange_version < HANDOVER_VERSION;
-            faults.drivers.push(DriverFaults {
-                health: health.max(link(Process::Driver(index), Process::Store, false)),
-                is_watch_late: is_watch_late(Process::Driver(index)),
-            });
+            faults.drivers.push(scan.driver(index, driver));
         }
         for node in cluster.nodes() {
-            let process = Process::Node(node.index);
-            let is_ahead = is_beyond_skew(node.clock.ahead(now));
-            let is_leaving = node.leaving_since.is_some() || !cluster.is_member(node.index);
-            // A node that has halted by itself (`has_failed`) or has stopped as planned does not
-            // count as down, so that it gets no budget for a crash. If the drivers send a running
-            // node its leases (`uses_push`), only its links to them matter, which are judged below.
-            // The remaining branches are for nodes of the model `ignite-3`, which read their leases
-            // from the store.
-            let health =
-                if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused() {
-                    Down
-                } else if node.uses_push() {
-                    Working
-                } else if now < node.silent_until {
-                    // With the fault `leave-node`, the node runs, but Ignite's membership service
-                    // gets no heartbeats from it. See the test
-                    // `node_that_leaves_the_topology_loses_its_leases_only_when_they_expire`.
-                    Blocked
-                } else if is_ahead || is_watch_late(process) {
-                    Unreliable
-                } else {
-                    link(process, Process::Store, true).min(Blocked)
-                };
-            let links = (0..drivers.len()).map(|driver| {
-                (
-                    driver,
-                    link(process, Process::Driver(driver), node.uses_push()),
-                )
-            });
             faults.has_old_release |= node.exchange_version < HANDOVER_VERSION;
-            faults.nodes.push(NodeFaults {
-                health,
-                links: links.filter(|(_, health)| *health != Working).collect(),
-                stops: node.stops,
-                is_paused: node.is_paused(),
-                is_service_down: node.is_service_down(now),
-                is_leaving,
-                clock_error: node.clock.error(now),
-                has_wrong_clock: is_ahead || node.clock.error(now) != usual_error,
-            });
+            faults.nodes.push(scan.node(node));
         }
-        Self {
-            link_delay,
-            ..faults
-        }
+        faults.link_delay = scan.link_delay;
+        faults
     }
 
     pub(crate) fn driver(&self, index: usize) -> DriverFaults {
@@ -312,5 +182,160 @@ impl Faults {
                     .clone()
                     .all(|other| reaches(other) || max_reached(other) < min_reached(driver))
         })
+    }
+}
+
+/// Judges the health of the links, drivers and nodes of a cluster, for [`Faults::of`].
+struct FaultScan<'a> {
+    cluster: &'a Cluster,
+    longest: &'a Timings,
+    /// A link still counts as working if faults delay a round trip by at most this time.
+    max_delay: Duration,
+    /// The error that the wall clocks of all nodes share, or zero.
+    usual_error: SignedDuration,
+    /// The longest delay of the working links that were judged so far.
+    link_delay: Duration,
+}
+
+impl<'a> FaultScan<'a> {
+    fn new(cluster: &'a Cluster, longest: &'a Timings) -> Self {
+        let now = cluster.now();
+        let scenario = cluster.first_scenario();
+        let errors = cluster.nodes().iter().map(|node| node.clock.error(now));
+        let first_error = errors.clone().next().unwrap_or_default();
+        // If the wall clocks of all nodes have the same error, they still agree with each other, so
+        // the cluster must keep working. Only a clock with another error counts as wrong. See the
+        // scenario `wrong-clocks-at-restart`.
+        let usual_error = if errors.len() > 1 && errors.clone().all(|error| error == first_error) {
+            first_error
+        } else {
+            SignedDuration::ZERO
+        };
+        Self {
+            cluster,
+            longest,
+            max_delay: scenario.timings.tick.min(scenario.failures.detection) / 8,
+            usual_error,
+            link_delay: Duration::ZERO,
+        }
+    }
+
+    /// Judges the link between two processes by the faults in both directions. `is_stream` is true
+    /// for a connection, which keeps its messages in order but can be broken by a corrupted packet.
+    fn link(&mut self, from: Process, to: Process, is_stream: bool) -> Health {
+        let (now, network) = (self.cluster.now(), self.cluster.network());
+        let (mut health, mut delay, mut jitter) = (Working, Duration::ZERO, Duration::ZERO);
+        for kind in network
+            .effects_on(from, to, now)
+            .chain(network.effects_on(to, from, now))
+        {
+            match kind {
+                FaultKind::Cut | FaultKind::Clog if network.is_cut(from, to) => return Down,
+                FaultKind::Cut | FaultKind::Clog => return Blocked,
+                FaultKind::Lose(_) => health = Unreliable,
+                // A corrupted packet breaks the connection, and the node has to reconnect. See the
+                // test `corrupted_packets_are_detected_and_the_node_reconnects`.
+                FaultKind::Corrupt(_) if is_stream => health = Unreliable,
+                FaultKind::Slow(extra) => delay += extra,
+                FaultKind::Reorder(extra) if !is_stream => jitter += extra,
+                _ => {}
+            }
+        }
+        // A link with a longer delay than this counts as `Blocked`, and not merely as `Unreliable`.
+        // The limit is higher for a driver's link to the store. With a delay of up to a lease
+        // interval, a driver still gets some renewals to the nodes in time, so partitions are
+        // served and interrupted again and again. See the scenario
+        // `slow-driver-and-isolated-standby`.
+        let blocking_delay = match from {
+            Process::Driver(_) => self.longest.lease_interval,
+            _ => (self.longest.lease_interval / 2).floor_millis() + self.longest.tick,
+        };
+        if delay > blocking_delay {
+            return Blocked;
+        } else if delay + jitter > self.max_delay {
+            return Unreliable;
+        }
+        self.link_delay = self.link_delay.max(delay + jitter);
+        health
+    }
+
+    fn driver(&mut self, index: usize, driver: &SimulatedDriver) -> DriverFaults {
+        let now = self.cluster.now();
+        let has_wrong_clock = driver.clock_error != SignedDuration::ZERO
+            && driver.clock.error(now) != self.usual_error;
+        // A driver that has halted by itself (`has_failed`) does not count as down, because no
+        // injected fault explains that, and so it must not get a budget. A driver that has read its
+        // time from a wrong wall clock counts as down although it runs, because the checker does
+        // not demand that such a driver becomes active.
+        let health = if (driver.running.is_none() && !driver.has_failed)
+            || driver.mailbox.is_paused()
+            || has_wrong_clock
+        {
+            Down
+        } else if now < driver.blocked_until {
+            Blocked
+        } else if self.is_beyond_skew(driver.clock.ahead(now)) {
+            // The driver's clock is off by more than the maximum skew, which the cluster is not
+            // designed for. The test
+            // `checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew` reaches this.
+            Unreliable
+        } else {
+            Working
+        };
+        DriverFaults {
+            health: health.max(self.link(Process::Driver(index), Process::Store, false)),
+            is_watch_late: self.is_watch_late(Process::Driver(index)),
+        }
+    }
+
+    fn node(&mut self, node: &NodeProcess) -> NodeFaults {
+        let now = self.cluster.now();
+        let process = Process::Node(node.index);
+        let is_ahead = self.is_beyond_skew(node.clock.ahead(now));
+        let is_leaving = node.leaving_since.is_some() || !self.cluster.is_member(node.index);
+        // A node that has halted by itself (`has_failed`) or has stopped as planned does not count
+        // as down, so that it gets no budget for a crash. If the drivers send a running node its
+        // leases (`uses_push`), only its links to them matter, which are judged below. The
+        // remaining branches are for nodes of the model `ignite-3`, which read their leases from
+        // the store.
+        let health = if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused()
+        {
+            Down
+        } else if node.uses_push() {
+            Working
+        } else if now < node.silent_until {
+            // With the fault `leave-node`, the node runs, but Ignite's membership service gets no
+            // heartbeats from it. See the test
+            // `node_that_leaves_the_topology_loses_its_leases_only_when_they_expire`.
+            Blocked
+        } else if is_ahead || self.is_watch_late(process) {
+            Unreliable
+        } else {
+            self.link(process, Process::Store, true).min(Blocked)
+        };
+        let links = (0..self.cluster.drivers().len()).map(|driver| {
+            let health = self.link(process, Process::Driver(driver), node.uses_push());
+            (driver, health)
+        });
+        NodeFaults {
+            health,
+            links: links.filter(|(_, health)| *health != Working).collect(),
+            stops: node.stops,
+            is_paused: node.is_paused(),
+            is_service_down: node.is_service_down(now),
+            is_leaving,
+            clock_error: node.clock.error(now),
+            has_wrong_clock: is_ahead || node.clock.error(now) != self.usual_error,
+        }
+    }
+
+    fn is_watch_late(&self, process: Process) -> bool {
+        let network = self.cluster.network();
+        let mut effects = network.effects_on(Process::Store, process, self.cluster.now());
+        effects.any(|kind| matches!(kind, FaultKind::CutWatch | FaultKind::LagWatch(_)))
+    }
+
+    fn is_beyond_skew(&self, ahead: SignedDuration) -> bool {
+        ahead.unsigned_abs() > self.cluster.first_scenario().timings.max_skew
     }
 }
