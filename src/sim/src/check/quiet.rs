@@ -44,9 +44,9 @@ pub(crate) struct QuietCheck {
     /// not know about are left out.
     crashes: BTreeMap<usize, ClusterTime>,
     moves_checked_at: ClusterTime,
-    /// The batch for which `check_moves` has last checked that the leases of each table are spread
-    /// evenly over the nodes. That check reads all leases, so it is repeated only when they differ
-    /// from this batch.
+    /// The batch for which `check_shares` has last checked that the leases of each table are
+    /// spread evenly over the nodes. That check reads all leases, so it is repeated only when
+    /// they differ from this batch.
     even_tables: LeaseBatch,
     /// How often each node has stopped, by its index. Each stop doubles the time for which the
     /// driver waits before it moves leases back to that node.
@@ -278,8 +278,7 @@ impl QuietCheck {
     }
 
     /// Checks that the moves which are due have happened, once the cluster has had enough time
-    /// without faults. A draining or stopping node may then only serve partitions that no other
-    /// node can take, and the leases must be spread evenly over the nodes.
+    /// without faults.
     pub(crate) fn check_moves(
         &mut self,
         cluster: &Cluster,
@@ -287,7 +286,6 @@ impl QuietCheck {
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
-        let states = cluster.member_states();
         let budgets = &fault_model.budgets;
         if now < self.moves_checked_at + budgets.grant {
             return Ok(());
@@ -315,43 +313,22 @@ impl QuietCheck {
         if now < since + budget {
             return Ok(());
         }
-        let can_take = |index: &usize| fault_model.can_take_leases(cluster, *index);
-        let stopping = cluster.nodes().iter().filter(|node| {
-            node.id().is_some()
-                && (node.is_service_down(now)
-                    || node.leaving_since.is_some_and(|at| at + budget < now))
-        });
-        for name in states
-            .draining()
-            .into_iter()
-            .chain(stopping.map(|node| node.name.clone()))
-        {
-            counts.count(Invariant::DrainsEnd);
-            // A paused node still has its leases in memory, but serves nothing, so its drain is not
-            // late. See the scenario `frozen-during-drain`.
-            let replica = cluster
-                .node(&name)
-                .filter(|node| !node.is_paused())
-                .and_then(|node| node.replica(now));
-            let mut served = replica
-                .into_iter()
-                .flat_map(|(replica, time)| replica.served_rows(time))
-                .map(|row| row.group());
-            if let Some(group) =
-                served.find(|group| replicas_of(cluster, *group).iter().any(can_take))
-            {
-                let first = format!(
-                    "{name} is to hand its leases over, without faults since {}",
-                    format_clock(since)
-                );
-                return check_failed(
-                    Invariant::DrainsEnd,
-                    Some(group),
-                    first,
-                    format!("it still serves {group}, which another node could take"),
-                );
-            }
-        }
+        check_drains(cluster, fault_model, since, budget, counts)?;
+        self.check_shares(cluster, fault_model, since, budget, counts)
+    }
+
+    /// Checks that the leases are spread evenly over the nodes, in total and for each table. The
+    /// cluster has been quiet from `since`, and its moves may take `budget`.
+    fn check_shares(
+        &mut self,
+        cluster: &Cluster,
+        fault_model: &FaultModel,
+        since: ClusterTime,
+        budget: Duration,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let now = cluster.now();
+        let budgets = &fault_model.budgets;
         let scenario = cluster.scenario();
         // The driver waits before it moves leases back to a node that has stopped, and each further
         // stop doubles that wait.
@@ -373,45 +350,82 @@ impl QuietCheck {
             return Ok(());
         };
         counts.count(Invariant::EvenShares);
+        let batch = &stored.update.batch;
         let share = |id| {
-            stored
-                .update
-                .batch
-                .lease_counts()
-                .filter(|(node, _)| node.id == id)
-                .map(|(_, count)| count)
-                .sum::<usize>()
+            let counts = batch.lease_counts().filter(|(node, _)| node.id == id);
+            counts.map(|(_, count)| count).sum::<usize>()
+        };
+        let fail = |what: String| {
+            let first = format!("there has been no fault since {}", format_clock(since));
+            check_failed(Invariant::EvenShares, None, first, what)
         };
         let ids: Vec<_> = cluster
             .nodes()
             .iter()
-            .filter(|node| can_take(&node.index))
+            .filter(|node| fault_model.can_take_leases(cluster, node.index))
             .filter_map(|node| node.id())
             .collect();
-        let batch = &stored.update.batch;
         if !std::mem::replace(&mut self.even_tables, batch.clone()).shares_rows_with(batch)
             && let Some(row) = batch.rows().iter().find(|row| {
                 row.group().partition() == 0 && !is_table_even(batch, row.group().into(), &ids)
             })
         {
-            return check_failed(
-                Invariant::EvenShares,
-                None,
-                format!("there has been no fault since {}", format_clock(since)),
-                format!("the shares of {} are not even", ObjectId::from(row.group())),
-            );
+            let table = ObjectId::from(row.group());
+            return fail(format!("the shares of {table} are not even"));
         }
         let shares = ids.iter().copied().map(share);
         match shares.clone().min().zip(shares.max()) {
-            Some((min, max)) if max - min > (max / 50).max(1) => check_failed(
-                Invariant::EvenShares,
-                None,
-                format!("there has been no fault since {}", format_clock(since)),
-                format!("nodes have from {min} to {max} leases"),
-            ),
+            Some((min, max)) if max - min > (max / 50).max(1) => {
+                fail(format!("nodes have from {min} to {max} leases"))
+            }
             _ => Ok(()),
         }
     }
+}
+
+/// Checks that a draining or stopping node serves only partitions that no other node can take. The
+/// cluster has been quiet from `since`, and its moves may take `budget`.
+fn check_drains(
+    cluster: &Cluster,
+    fault_model: &FaultModel,
+    since: ClusterTime,
+    budget: Duration,
+    counts: &CheckCounts,
+) -> CheckResult {
+    let now = cluster.now();
+    let draining = cluster.member_states().draining().into_iter();
+    let can_take = |index: &usize| fault_model.can_take_leases(cluster, *index);
+    let stopping = cluster.nodes().iter().filter(|node| {
+        node.id().is_some()
+            && (node.is_service_down(now) || node.leaving_since.is_some_and(|at| at + budget < now))
+    });
+    for name in draining.chain(stopping.map(|node| node.name.clone())) {
+        counts.count(Invariant::DrainsEnd);
+        // A paused node still has its leases in memory, but serves nothing, so its drain is not
+        // late. See the scenario `frozen-during-drain`.
+        let replica = cluster
+            .node(&name)
+            .filter(|node| !node.is_paused())
+            .and_then(|node| node.replica(now));
+        let mut served = replica
+            .into_iter()
+            .flat_map(|(replica, time)| replica.served_rows(time))
+            .map(|row| row.group());
+        if let Some(group) = served.find(|group| replicas_of(cluster, *group).iter().any(can_take))
+        {
+            let first = format!(
+                "{name} is to hand its leases over, without faults since {}",
+                format_clock(since)
+            );
+            return check_failed(
+                Invariant::DrainsEnd,
+                Some(group),
+                first,
+                format!("it still serves {group}, which another node could take"),
+            );
+        }
+    }
+    Ok(())
 }
 
 fn not_quiet(since: ClusterTime, lease: Option<&Lease>, what: String) -> CheckResult {
