@@ -258,34 +258,15 @@ impl KnownLeases {
         self.applied = node.applied;
     }
 
-    /// Compares the node's current leases with the copy of them in `self`, and then updates that
-    /// copy. `node` is `None` if the node can't serve at the moment.
-    ///
-    /// Appends to `stopped` the partitions that the node has stopped serving, each with the
-    /// simulator's time at which it stopped. Appends to `started` the partitions that it has begun
-    /// to serve. If a lease has only changed, for example because it was denied, its partition is
-    /// added to both lists.
-    ///
-    /// Returns how many leases have lapsed, which means that they expired on the running node
-    /// although `expects_renewal` is true for them.
+    /// Compares the node's current leases with the copy of them in `self`, adds the differences to
+    /// `update`, and renews the copy. `node` is `None` if the node can't serve at the moment.
     fn update(
         &mut self,
-        (last_update, now): (ClusterTime, ClusterTime),
-        max_skew: Duration,
-        (index, node): (usize, Option<NodeLeases<'_>>),
-        (stopped, started): (
-            &mut Vec<(GroupId, ClusterTime, LastServer)>,
-            &mut Vec<GroupId>,
-        ),
+        index: usize,
+        node: Option<NodeLeases<'_>>,
         expects_renewal: impl Fn(GroupId) -> bool,
-    ) -> u64 {
-        let server = |is_planned| LastServer {
-            node: index as u16,
-            is_planned,
-        };
-        let mut expiries = 0;
-        let previous_physical = self.physical();
-        let physical = node.map_or(ClusterTime::ZERO, |node| node.clock.floor_millis());
+        update: &mut Update,
+    ) {
         // Usually it is enough to look at the leases that have changed or expired. That fails if
         // the node has restarted, or if a restore of the store has moved expirations back, which
         // the node's list of changes does not show. In these cases, treat the node as if it had
@@ -296,6 +277,39 @@ impl KnownLeases {
                 && !self.is_shortened_in(node)
         };
         let continued = node.filter(is_continuation);
+        self.find_expired(index, node, continued, &expects_renewal, update);
+        let Some(node) = continued else {
+            self.set(update.now, node);
+            let physical = self.physical();
+            let valid = self.expiring(|expiration| expiration > physical);
+            update.started.extend(valid.map(|(row, _)| row.group()));
+            return;
+        };
+        if node.applied == self.applied && node.clock.floor_millis() >= self.physical() {
+            self.at = update.now;
+            self.clock = node.clock;
+            return;
+        }
+        self.find_changed(index, &node, &expects_renewal, update);
+        let expired = self.possibly_revived(&node);
+        self.set(update.now, Some(node));
+        let revived = expired.into_iter().filter(|group| self.serves(*group));
+        update.started.extend(revived);
+    }
+
+    /// Adds to `update` the leases that have expired since this copy was taken. `continued` is
+    /// `node` if the node goes on with the same leases. Otherwise all its old leases end.
+    fn find_expired(
+        &self,
+        index: usize,
+        node: Option<NodeLeases<'_>>,
+        continued: Option<NodeLeases<'_>>,
+        expects_renewal: impl Fn(GroupId) -> bool,
+        update: &mut Update,
+    ) {
+        let Update { now, max_skew, .. } = *update;
+        let previous_physical = self.physical();
+        let physical = node.map_or(ClusterTime::ZERO, |node| node.clock.floor_millis());
         for (row, expiration) in self.expiring(|expiration| {
             previous_physical < expiration && (continued.is_none() || expiration <= physical)
         }) {
@@ -321,25 +335,23 @@ impl KnownLeases {
                 let is_valid =
                     |row: &Row| row.expiration(batch.common_expiration()).time() > physical;
                 let is_renewed_in_time = at == now && batch.get(row.group()).is_some_and(is_valid);
-                expiries += u64::from(!is_planned && !is_renewed_in_time);
+                update.expiries += u64::from(!is_planned && !is_renewed_in_time);
             }
-            stopped.push((row.group(), at.max(last_update), server(is_planned)));
+            update.stop(row.group(), at.max(update.previous), index, is_planned);
         }
-        let Some(node) = continued else {
-            self.set(now, node);
-            started.extend(
-                self.expiring(|expiration| expiration > physical)
-                    .map(|(row, _)| row.group()),
-            );
-            return expiries;
-        };
-        let applied = node.applied;
-        if applied == self.applied && physical >= previous_physical {
-            self.at = now;
-            self.clock = node.clock;
-            return expiries;
-        }
-        let changes = if applied == self.applied + 1 {
+    }
+
+    /// Adds to `update` the valid leases that the node has got, changed or dropped since this copy
+    /// was taken.
+    fn find_changed(
+        &self,
+        index: usize,
+        node: &NodeLeases<'_>,
+        expects_renewal: impl Fn(GroupId) -> bool,
+        update: &mut Update,
+    ) {
+        let physical = node.clock.floor_millis();
+        let changes = if node.applied == self.applied + 1 {
             node.last_changes.clone()
         } else {
             diff(&self.batch, node.batch).into()
@@ -353,20 +365,25 @@ impl KnownLeases {
             // the maximum skew. So treat a lease that expires within the maximum skew as expired.
             // See the scenario `denied-lease-expires-at-takeover`.
             let is_prolongable = self.batch.get(lease.group).is_some_and(Row::is_prolongable);
-            let is_planned = lease.expiration.time() <= node.clock + max_skew
+            let is_planned = lease.expiration.time() <= node.clock + update.max_skew
                 && !(is_prolongable && expects_renewal(lease.group));
-            stopped.push((lease.group, now, server(is_planned)));
+            update.stop(lease.group, update.now, index, is_planned);
         }
-        started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
-        // An expired lease can become valid again, if its renewal arrives late or if the node's
-        // clock is set back. The list of changes shows neither, so look for such leases here.
-        // Otherwise their partitions would seem to stay unserved.
+        let started = new.iter().filter(is_valid).map(|lease| lease.group);
+        update.started.extend(started);
+    }
+
+    /// The partitions whose lease has expired in this copy, but may be valid again in `node`,
+    /// because its renewal has arrived late or the node's clock was set back. The list of changes
+    /// shows neither, so these partitions would otherwise seem to stay unserved.
+    fn possibly_revived(&self, node: &NodeLeases<'_>) -> Vec<GroupId> {
+        let previous_physical = self.physical();
+        let physical = node.clock.floor_millis();
         let has_expired = |expiration: ClusterTime| expiration <= previous_physical.max(physical);
-        let old = &self.batch;
         let common = self.batch.common_expiration();
         let is_common_valid_again =
             has_expired(common.time()) && node.batch.common_expiration().time() > physical;
-        let expired: Vec<_> = if physical < previous_physical || is_common_valid_again {
+        if physical < previous_physical || is_common_valid_again {
             // The node's clock was set back, or a late renewal has moved the common expiration from
             // the past into the future. Either can make any expired lease valid again, so look at
             // all of them. See the test
@@ -386,17 +403,41 @@ impl KnownLeases {
             } else {
                 LeaseBatch::accepted_with_own_expiration
             };
-            let rows = rows_of(old).differences(rows_of(node.batch), is_not_renewed);
+            let rows = rows_of(&self.batch).differences(rows_of(node.batch), is_not_renewed);
             rows.filter_map(|(row, _)| row)
                 .filter(|row| self.holds(row) && has_expired(row.expiration(common).time()))
                 .map(Row::group)
                 .collect()
         } else {
             Vec::new()
+        }
+    }
+}
+
+/// One update of the [`ServingState`], with what the nodes have stopped and started serving since
+/// the previous one. If a lease has only changed, for example because it was denied, its partition
+/// is in both lists.
+#[derive(Default)]
+struct Update {
+    /// The true time of the previous update.
+    previous: ClusterTime,
+    now: ClusterTime,
+    max_skew: Duration,
+    stopped: Vec<(GroupId, Unserved)>,
+    started: Vec<GroupId>,
+    /// How many leases have expired on a running node, although they were meant to be renewed.
+    expiries: u64,
+}
+
+impl Update {
+    fn stop(&mut self, group: GroupId, since: ClusterTime, node: usize, is_planned: bool) {
+        let node = node as u16;
+        let unserved = Unserved {
+            since,
+            was_served: true,
+            last_server: Some(LastServer { node, is_planned }),
         };
-        self.set(now, Some(node));
-        started.extend(expired.into_iter().filter(|group| self.serves(*group)));
-        expiries
+        self.stopped.push((group, unserved));
     }
 }
 
@@ -601,8 +642,12 @@ impl ServingState {
     ) -> Vec<ServingStart> {
         self.interrupt_overdue_groups(now);
         self.add_due_groups_to_outages(now);
-        let (mut stopped, mut started) = (Vec::new(), Vec::new());
-        let last_update = std::mem::replace(&mut self.updated_at, now);
+        let mut update = Update {
+            previous: std::mem::replace(&mut self.updated_at, now),
+            now,
+            max_skew: self.max_skew,
+            ..Update::default()
+        };
         // If all nodes are being updated, forget the old value of `unexpired_until`. The loop below
         // computes it again from the leases of each node.
         if nodes.len() >= self.nodes.len() {
@@ -613,13 +658,8 @@ impl ServingState {
                 self.nodes.resize_with(index + 1, KnownLeases::default);
             }
             let known = &mut self.nodes[index];
-            self.expiries += known.update(
-                (last_update, now),
-                self.max_skew,
-                (index, node),
-                (&mut stopped, &mut started),
-                |group| expects_renewal(index, group),
-            );
+            let expects_renewal = |group| expects_renewal(index, group);
+            known.update(index, node, expects_renewal, &mut update);
             let physical = known.physical();
             let valid = known
                 .expirations()
@@ -632,7 +672,8 @@ impl ServingState {
                 self.unexpired_until = self.unexpired_until.min(now + left / 2);
             }
         }
-        let starts = self.apply(now, stopped, started, exists);
+        self.expiries += update.expiries;
+        let starts = self.apply(update, exists);
         if !starts.is_empty() && self.unserved.is_empty() {
             self.first_all_served_at.get_or_insert(now);
         }
@@ -644,22 +685,13 @@ impl ServingState {
     ///
     /// All stops are applied before all starts. A partition whose lease was replaced since the last
     /// update is in both lists, and must end up as served.
-    fn apply(
-        &mut self,
-        now: ClusterTime,
-        stopped: Vec<(GroupId, ClusterTime, LastServer)>,
-        started: Vec<GroupId>,
-        exists: impl Fn(GroupId) -> bool,
-    ) -> Vec<ServingStart> {
-        for (group, at, server) in &stopped {
-            self.unserved.get_or_insert_with(*group, || Unserved {
-                since: *at,
-                was_served: true,
-                last_server: Some(*server),
-            });
+    fn apply(&mut self, update: Update, exists: impl Fn(GroupId) -> bool) -> Vec<ServingStart> {
+        let now = update.now;
+        for (group, unserved) in &update.stopped {
+            self.unserved.get_or_insert_with(*group, || *unserved);
         }
         let mut starts = Vec::new();
-        for group in started {
+        for group in update.started {
             let Some(unserved) = self.unserved.remove(&group) else {
                 continue;
             };
@@ -678,7 +710,7 @@ impl ServingState {
                 last_server: unserved.last_server,
             });
         }
-        for (group, ..) in stopped {
+        for (group, _) in update.stopped {
             let Some(unserved) = self.unserved.get(&group).copied() else {
                 continue;
             };
