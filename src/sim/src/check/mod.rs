@@ -368,6 +368,139 @@ impl Checker {
         Ok(())
     }
 
+    /// Passes an event of the cluster to the checks that keep track of such events.
+    fn notify_checks(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        self.message_log
+            .on_cluster_event(cluster, event, self.fault_model.faults.has_old_release);
+        let result =
+            self.single_fault
+                .on_cluster_event(cluster, event, &self.fault_model, &self.counts);
+        self.record(cluster, result);
+        match event {
+            // After an operation, the checks that expect an undisturbed cluster are suspended for a
+            // while. The operation `timed-requests` is an exception, because it only sends requests
+            // of clients and changes nothing in the cluster.
+            ClusterEvent::OperationExecuted(operation)
+                if operation.action != Action::TimedRequests =>
+            {
+                if operation.action == Action::WrongStore {
+                    self.counts.count(Invariant::OneCluster);
+                }
+                self.replicas.on_operation(cluster.now(), operation);
+                self.quiet.on_operation(cluster.now(), operation);
+            }
+            ClusterEvent::NodeDown(name) => {
+                self.replicas.downtimes.update(cluster, &self.fault_model);
+                self.quiet.on_node_down(cluster, name, &self.fault_model);
+            }
+            ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
+                let result = self.leadership.on_active(cluster, *driver, *epoch);
+                self.record(cluster, result);
+                // `clocks.on_active` checks that the driver has found no stored lease with too much
+                // time left. The run's first active driver is exempt, because the scenario can
+                // start with imported leases of any length.
+                if self.lost_leases.has_had_active_driver {
+                    let longest = &self.fault_model.timings;
+                    let result = self.clocks.on_active(cluster, *driver, longest);
+                    self.record(cluster, result);
+                }
+                self.lost_leases.on_active(cluster, *driver);
+            }
+            ClusterEvent::Driver(_, DriverEvent::UnknownVersionReplaced(version)) => {
+                self.commands.on_warning(*version);
+            }
+            ClusterEvent::DriverDown(driver) => self.lost_leases.on_driver_down(*driver),
+            ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
+            ClusterEvent::NewGeneration => self.lost_leases.on_new_generation(cluster),
+            ClusterEvent::DriverUp(_) => {
+                self.replicas.on_driver_up(cluster.now());
+                self.quiet.on_driver_up();
+            }
+            ClusterEvent::MemberState(..)
+            | ClusterEvent::ReplicasMoved
+            | ClusterEvent::TablesCreated(_)
+            | ClusterEvent::TablesDropped(_) => self.quiet.on_change(cluster.now()),
+            _ => {}
+        }
+        self.fault_model.on_cluster_event(cluster, event);
+        self.availability
+            .on_cluster_event(cluster.now(), event, &self.fault_model);
+        self.liveness.on_cluster_event(cluster, event);
+        self.outage_log
+            .on_cluster_event(cluster, event, &self.fault_model);
+        self.served_count.on_cluster_event(cluster.now(), event);
+        self.causes.on_cluster_event(event);
+        if let ClusterEvent::Driver(_, event) = event {
+            self.batch_log.on_driver_event(event);
+        }
+    }
+
+    /// Checks what a node or a driver has done in an event. Call it after
+    /// [`notify_checks`](Self::notify_checks).
+    fn verify_event(&mut self, cluster: &Cluster, event: &ClusterEvent) -> CheckResult {
+        match event {
+            ClusterEvent::LeasesApplied(index, id, update, changes) => {
+                let node = (*index, *id);
+                let counts = &self.counts;
+                self.clients.on_applied(cluster, *index, *id, update);
+                let awaited = self.lost_leases.on_applied(*id, update.time, changes);
+                let received = self
+                    .store_model
+                    .check_received(cluster, *index, *id, update, counts);
+                received.and(awaited).and(self.tracker_log.on_changes(
+                    cluster,
+                    node,
+                    update.revision,
+                    changes,
+                    counts,
+                ))
+            }
+            ClusterEvent::Driver(driver, DriverEvent::BatchStored { revision, .. }) => {
+                self.store_model.on_acknowledged(*driver, *revision)
+            }
+            ClusterEvent::OfferAnswered(node, answer) => {
+                let previous = self.store_model.last_accepted_lease(answer.group);
+                self.message_log
+                    .on_answer(cluster, *node, answer, previous, &self.counts)
+            }
+            ClusterEvent::StrayDriverFollowed(node) => check_failed(
+                Invariant::OneCluster,
+                None,
+                "a driver has the wrong store",
+                format!("{} follows it", cluster.name_of(Process::Node(*node))),
+            ),
+            ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
+            ClusterEvent::Answered(id, Err(error)) => self.commands.on_failed(*id, error),
+            // Unless a fault damages packets, a protocol error is a bug in the exchange. It is
+            // reported here because the node connects again at once, so that it causes no outage
+            // which another check would notice. The test
+            // `corrupted_packets_are_detected_and_the_node_reconnects` reaches this.
+            ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
+                if !cluster.has_any(&[Action::CorruptPackets]) =>
+            {
+                check_failed(
+                    Invariant::NoFailure,
+                    None,
+                    "no packet was damaged",
+                    format!("the connection of {node} has failed: {error}"),
+                )
+            }
+            ClusterEvent::Done(node, id, until) => {
+                self.lost_leases.on_done(*id, *until);
+                self.clients.on_done(cluster, *node, *until, &self.counts)
+            }
+            ClusterEvent::TimedRequests(node, guards) => {
+                self.clients
+                    .on_timed_requests(cluster, *node, guards, &self.counts)
+            }
+            ClusterEvent::LongRequests(node, guards, end) => guards.iter().try_for_each(|guard| {
+                self.clients
+                    .write(cluster, *node, *guard, *end, &self.counts)
+            }),
+            _ => Ok(()),
+        }
+    }
+
     /// Keeps a failed check as the run's violation, unless there is an earlier violation or the
     /// invariant does not apply to the simulated model.
     fn record(&mut self, cluster: &Cluster, result: CheckResult) {
@@ -615,130 +748,8 @@ impl Observer for Checker {
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
-        self.message_log
-            .on_cluster_event(cluster, event, self.fault_model.faults.has_old_release);
-        let result =
-            self.single_fault
-                .on_cluster_event(cluster, event, &self.fault_model, &self.counts);
-        self.record(cluster, result);
-        match event {
-            // After an operation, the checks that expect an undisturbed cluster are suspended for a
-            // while. The operation `timed-requests` is an exception, because it only sends requests
-            // of clients and changes nothing in the cluster.
-            ClusterEvent::OperationExecuted(operation)
-                if operation.action != Action::TimedRequests =>
-            {
-                if operation.action == Action::WrongStore {
-                    self.counts.count(Invariant::OneCluster);
-                }
-                self.replicas.on_operation(cluster.now(), operation);
-                self.quiet.on_operation(cluster.now(), operation);
-            }
-            ClusterEvent::NodeDown(name) => {
-                self.replicas.downtimes.update(cluster, &self.fault_model);
-                self.quiet.on_node_down(cluster, name, &self.fault_model);
-            }
-            ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
-                let result = self.leadership.on_active(cluster, *driver, *epoch);
-                self.record(cluster, result);
-                // `clocks.on_active` checks that the driver has found no stored lease with too much
-                // time left. The run's first active driver is exempt, because the scenario can
-                // start with imported leases of any length.
-                if self.lost_leases.has_had_active_driver {
-                    let longest = &self.fault_model.timings;
-                    let result = self.clocks.on_active(cluster, *driver, longest);
-                    self.record(cluster, result);
-                }
-                self.lost_leases.on_active(cluster, *driver);
-            }
-            ClusterEvent::Driver(_, DriverEvent::UnknownVersionReplaced(version)) => {
-                self.commands.on_warning(*version);
-            }
-            ClusterEvent::DriverDown(driver) => self.lost_leases.on_driver_down(*driver),
-            ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
-            ClusterEvent::NewGeneration => self.lost_leases.on_new_generation(cluster),
-            ClusterEvent::DriverUp(_) => {
-                self.replicas.on_driver_up(cluster.now());
-                self.quiet.on_driver_up();
-            }
-            ClusterEvent::MemberState(..)
-            | ClusterEvent::ReplicasMoved
-            | ClusterEvent::TablesCreated(_)
-            | ClusterEvent::TablesDropped(_) => self.quiet.on_change(cluster.now()),
-            _ => {}
-        }
-        self.fault_model.on_cluster_event(cluster, event);
-        self.availability
-            .on_cluster_event(cluster.now(), event, &self.fault_model);
-        self.liveness.on_cluster_event(cluster, event);
-        self.outage_log
-            .on_cluster_event(cluster, event, &self.fault_model);
-        self.served_count.on_cluster_event(cluster.now(), event);
-        self.causes.on_cluster_event(event);
-        if let ClusterEvent::Driver(_, event) = event {
-            self.batch_log.on_driver_event(event);
-        }
-        let result = match event {
-            ClusterEvent::LeasesApplied(index, id, update, changes) => {
-                let node = (*index, *id);
-                let counts = &self.counts;
-                self.clients.on_applied(cluster, *index, *id, update);
-                let awaited = self.lost_leases.on_applied(*id, update.time, changes);
-                let received = self
-                    .store_model
-                    .check_received(cluster, *index, *id, update, counts);
-                received.and(awaited).and(self.tracker_log.on_changes(
-                    cluster,
-                    node,
-                    update.revision,
-                    changes,
-                    counts,
-                ))
-            }
-            ClusterEvent::Driver(driver, DriverEvent::BatchStored { revision, .. }) => {
-                self.store_model.on_acknowledged(*driver, *revision)
-            }
-            ClusterEvent::OfferAnswered(node, answer) => {
-                let previous = self.store_model.last_accepted_lease(answer.group);
-                self.message_log
-                    .on_answer(cluster, *node, answer, previous, &self.counts)
-            }
-            ClusterEvent::StrayDriverFollowed(node) => check_failed(
-                Invariant::OneCluster,
-                None,
-                "a driver has the wrong store",
-                format!("{} follows it", cluster.name_of(Process::Node(*node))),
-            ),
-            ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
-            ClusterEvent::Answered(id, Err(error)) => self.commands.on_failed(*id, error),
-            // Unless a fault damages packets, a protocol error is a bug in the exchange. It is
-            // reported here because the node connects again at once, so that it causes no outage
-            // which another check would notice. The test
-            // `corrupted_packets_are_detected_and_the_node_reconnects` reaches this.
-            ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
-                if !cluster.has_any(&[Action::CorruptPackets]) =>
-            {
-                check_failed(
-                    Invariant::NoFailure,
-                    None,
-                    "no packet was damaged",
-                    format!("the connection of {node} has failed: {error}"),
-                )
-            }
-            ClusterEvent::Done(node, id, until) => {
-                self.lost_leases.on_done(*id, *until);
-                self.clients.on_done(cluster, *node, *until, &self.counts)
-            }
-            ClusterEvent::TimedRequests(node, guards) => {
-                self.clients
-                    .on_timed_requests(cluster, *node, guards, &self.counts)
-            }
-            ClusterEvent::LongRequests(node, guards, end) => guards.iter().try_for_each(|guard| {
-                self.clients
-                    .write(cluster, *node, *guard, *end, &self.counts)
-            }),
-            _ => Ok(()),
-        };
+        self.notify_checks(cluster, event);
+        let result = self.verify_event(cluster, event);
         self.record(cluster, result);
     }
 
