@@ -172,6 +172,17 @@ impl Timings {
     /// takeover costs the leases.
     #[doc(hidden)]
     pub fn validate_with(&self, is_restricted: bool) -> Result<(), TimingsError> {
+        if is_restricted {
+            self.check_common_rules(MIN_LEASE_INTERVAL)?;
+            self.check_restricted_rules()
+        } else {
+            self.check_common_rules(SHORT_LEASE)?;
+            self.check_unrestricted_rules()
+        }
+    }
+
+    /// The rules of all models. `shortest` is the lower limit of the lease interval.
+    fn check_common_rules(&self, shortest: Duration) -> Result<(), TimingsError> {
         let Self {
             lease_interval: interval,
             tick,
@@ -181,18 +192,6 @@ impl Timings {
             takeover,
             safe_time,
         } = *self;
-        let check = |is_valid: bool, error: String| {
-            if is_valid {
-                Ok(())
-            } else {
-                Err(TimingsError(error))
-            }
-        };
-        let (shortest, longest) = if is_restricted {
-            (MIN_LEASE_INTERVAL, MAX_LEASE_INTERVAL)
-        } else {
-            (SHORT_LEASE, MAX_LEASE_INTERVAL)
-        };
         // Timestamps and the store would round a fraction down, which is not safe for the skew.
         for (name, value) in [
             ("lease-interval", interval),
@@ -219,10 +218,10 @@ impl Timings {
             ),
         )?;
         check(
-            interval <= longest,
+            interval <= MAX_LEASE_INTERVAL,
             format!(
                 "{given} is above the upper limit: set it to at most {}",
-                text(longest)
+                text(MAX_LEASE_INTERVAL)
             ),
         )?;
         for (name, value) in [
@@ -250,76 +249,108 @@ impl Timings {
                 text(acceptance_limit),
                 text(skew.saturating_mul(2))
             ),
-        )?;
+        )
+    }
+
+    /// The rules with which neither a late tick nor a takeover costs the leases.
+    fn check_restricted_rules(&self) -> Result<(), TimingsError> {
+        let given = format!("lease-interval = {}", text(self.lease_interval));
         // A lease is published after two writes, and a store that renews in time can take almost
         // half an interval for each.
         check(
-            acceptance_limit >= interval || !is_restricted,
+            self.acceptance_limit >= self.lease_interval,
             format!(
                 "acceptance-limit = {} must be at least {given}: otherwise a slow store lets all offers expire",
-                text(acceptance_limit)
+                text(self.acceptance_limit)
             ),
         )?;
-        if !is_restricted {
-            check(
-                tick.max(skew) < half,
-                format!(
-                    "tick and max-skew must be below {}, half of {given}",
-                    text(half)
-                ),
-            )?;
-            check(
-                takeover <= longest,
-                format!("takeover must be at most {}", text(longest)),
-            )?;
-        }
         // If the lease interval is too short for the skew, the error says just that. The other
         // timings are derived from these two, so the violated formula would name values that the
         // user has not set.
-        let given_skew = format!("max-skew = {}", text(skew));
-        let check = |is_valid, formula| {
-            let error = match Self::min_lease_interval(skew) {
-                min if min <= interval || !is_restricted => formula,
-                min if min > longest => format!(
-                    "{given_skew} must be at most {}, even with the longest lease-interval",
-                    text(MAX_SKEW)
-                ),
-                min => format!("{given} must be at least {} with {given_skew}", text(min)),
-            };
-            check(is_valid, error)
-        };
+        let given_skew = format!("max-skew = {}", text(self.max_skew));
+        let result = self.check_margins().and_then(|()| self.check_takeover());
+        result.map_err(|formula| match Self::min_lease_interval(self.max_skew) {
+            min if min <= self.lease_interval => formula,
+            min if min > MAX_LEASE_INTERVAL => TimingsError(format!(
+                "{given_skew} must be at most {}, even with the longest lease-interval",
+                text(MAX_SKEW)
+            )),
+            min => TimingsError(format!(
+                "{given} must be at least {} with {given_skew}",
+                text(min)
+            )),
+        })
+    }
+
+    /// Checks that a renewal and a takeover each fit into half of the lease interval.
+    fn check_margins(&self) -> Result<(), TimingsError> {
         let allowance = self.scaled(Duration::from_millis(500));
-        let min = tick
-            .saturating_add(skew.saturating_mul(2))
+        let min = self
+            .tick
+            .saturating_add(self.max_skew.saturating_mul(2))
             .saturating_add(allowance)
             .saturating_mul(2);
         check(
-            interval >= min || !is_restricted,
+            self.lease_interval >= min,
             format!(
-                "{given} must be at least 2 x (tick + 2 x max-skew + {}) = {}",
+                "lease-interval = {} must be at least 2 x (tick + 2 x max-skew + {}) = {}",
+                text(self.lease_interval),
                 text(allowance),
                 text(min)
             ),
         )?;
-        let sum = takeover.saturating_add(tick).saturating_add(skew);
+        let half = self.due_within();
+        let sum = self
+            .takeover
+            .saturating_add(self.tick)
+            .saturating_add(self.max_skew);
         check(
-            sum <= half || !is_restricted,
+            sum <= half,
             format!(
                 "takeover + tick + max-skew = {} must be at most lease-interval / 2 = {}",
                 text(sum),
                 text(half)
             ),
-        )?;
-        // Heartbeats are sent at ticks, so one can be late by a tick.
-        let min = tick.saturating_add(heartbeat);
+        )
+    }
+
+    /// The weaker rules of a model that does not restrict its timings.
+    fn check_unrestricted_rules(&self) -> Result<(), TimingsError> {
+        let half = self.due_within();
         check(
-            takeover >= min,
+            self.tick.max(self.max_skew) < half,
+            format!(
+                "tick and max-skew must be below {}, half of lease-interval = {}",
+                text(half),
+                text(self.lease_interval)
+            ),
+        )?;
+        check(
+            self.takeover <= MAX_LEASE_INTERVAL,
+            format!("takeover must be at most {}", text(MAX_LEASE_INTERVAL)),
+        )?;
+        self.check_takeover()
+    }
+
+    fn check_takeover(&self) -> Result<(), TimingsError> {
+        // Heartbeats are sent at ticks, so one can be late by a tick.
+        let min = self.tick.saturating_add(self.heartbeat);
+        check(
+            self.takeover >= min,
             format!(
                 "takeover = {} must be at least tick + heartbeat = {}",
-                text(takeover),
+                text(self.takeover),
                 text(min)
             ),
         )
+    }
+}
+
+fn check(is_valid: bool, error: String) -> Result<(), TimingsError> {
+    if is_valid {
+        Ok(())
+    } else {
+        Err(TimingsError(error))
     }
 }
 
