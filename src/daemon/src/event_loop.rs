@@ -409,7 +409,7 @@ impl EventLoop {
     }
 
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
-        self.view.on_call(&call.request);
+        self.view.status.on_call(&call.request);
         let retry = self.waits_for_refused_calls.then(|| call.clone());
         let time_left = self.end - self.machine.now();
         let settings = self.machine.cluster_settings();
@@ -423,7 +423,7 @@ impl EventLoop {
         };
         if retry.is_some() && completed.is_refused() {
             self.store.finish_call(completed.call)?;
-            self.view.on_call_completed(&completed);
+            self.view.status.on_call_completed(&completed);
             self.refused_call = retry;
             return Ok(());
         }
@@ -461,7 +461,7 @@ impl EventLoop {
             }
             write.add_simulated_delay(delay);
         }
-        self.view.on_call_completed(&completed);
+        self.view.status.on_call_completed(&completed);
         let CompletedCall {
             call,
             reply,

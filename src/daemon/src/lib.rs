@@ -10,8 +10,8 @@
 //! * [`recovery`] opens the store;
 //! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state
 //!   machine reports;
-//! * `view_updater.rs`, `event_log.rs` and `outage_reporter.rs` write these reports into the
-//!   [`view`], the `metrics` and the log;
+//! * `view_updater`, `event_log.rs` and `outage_reporter.rs` write these reports into the [`view`],
+//!   the `metrics` and the log;
 //! * the view holds the [`status`], the `timeline`, the [`node_loads`] and the [`history_pins`],
 //!   and sends each [`live_event`] to its subscribers;
 //! * [`warnings`] derives from the status what the terminal and the dashboard warn of;
@@ -45,7 +45,6 @@ pub mod recovery;
 mod sample_recorder;
 pub mod server;
 pub mod settings;
-mod size_additions;
 pub mod state_machine;
 pub mod status;
 pub mod store_client;

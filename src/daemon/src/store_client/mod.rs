@@ -5,30 +5,30 @@
 //! back as [`StoreEvent`]s. At higher speeds they run *in place*, which means on the event loop's
 //! own thread.
 //!
-//! A batch of this process is reported twice: by the reply to its write, which has its size and
-//! timing, and by the watch, which has its leases. `StoreClient` matches the two by revision.
+//! * `lease_watcher.rs` reads the watch;
+//! * `batch_matcher.rs` finds the write that belongs to each batch from the watch;
+//! * `size_additions.rs` completes the size record of a batch before it is written.
+
+pub(crate) mod batch_matcher;
+mod lease_watcher;
+mod size_additions;
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold_driver::messages::Reconnects;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::records::cluster::RECORD_KEY;
-use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
-use leasehold_metadata::records::sizes::{MERGED_BUCKET, PendingCommits, UnrecordedBytes};
-use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, size_key};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metadata::records::{self, SizeRecord, StoredState, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
-use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch, WatchEvent};
-use leasehold_stores::retry::Backoff;
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use leasehold_stores::sled::SledStore;
 use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
@@ -36,7 +36,9 @@ use tracing::warn;
 use crate::DaemonError;
 use crate::history_pins::HistoryPins;
 use crate::sample_recorder::SampleRecorder;
-use crate::size_additions::{Estimators, LastSizeRecord, SizeRecordAdditions};
+use crate::store_client::batch_matcher::{BatchMatcher, ReplyTime, StoredBatch, WriteStats};
+use crate::store_client::lease_watcher::LeaseWatcher;
+use crate::store_client::size_additions::{SizeRecordAdditions, SizeRecorder};
 
 /// An open store.
 #[derive(Clone)]
@@ -81,21 +83,6 @@ const MAX_PENDING_CALLS: usize = 32;
 /// longer for them.
 const MAX_PENDING_DELETIONS: usize = 3;
 
-/// How long the watch waits before it checks whether the process ends.
-const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Time without a revision after which the watch checks whether the store was restored.
-const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
-
-/// Maximum number of revisions from before the start of this process that the watch reads, only to
-/// count their bytes for the next size record. It is limited because the watch delivers no leases
-/// until it has passed them.
-const MAX_EARLIER_REVISIONS: u64 = 10_000;
-
-/// Delays between attempts to read the leases again after the watch has missed revisions.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
-
 /// How long the end of the process waits for pending calls.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -112,26 +99,10 @@ pub(crate) struct StoreClient {
     watcher: Option<LeaseWatcher>,
     threads: Option<Threads>,
     history_pins: HistoryPins,
-    samples: SampleRecorder,
-    /// Estimating can take long, so it runs on the threads of the calls that write a batch.
-    estimators: Arc<Mutex<Estimators>>,
-    /// The size record of the latest batch that this process knows.
-    last_size_record: Option<LastSizeRecord>,
-    /// Whether this process has stored a renewal. Until then, its size records are marked as part
-    /// of the start-up.
-    has_renewed: bool,
-    /// The times of the commits that no stored size record has yet.
-    commits: PendingCommits,
-    /// The stored bytes that no size record includes yet. The watch counts them.
-    unrecorded: Arc<Mutex<UnrecordedBytes>>,
+    sizes: SizeRecorder,
     /// Drivers' requests that are running on threads.
     pending_calls: Vec<PendingCall>,
-    /// The latest batch from the watch.
-    latest_batch: Option<Arc<LeaseUpdate>>,
-    /// Batches that this process has stored and that the watch has not delivered yet.
-    unmatched_writes: BTreeMap<Revision, WriteStats>,
-    /// Batches from the watch whose [`WriteStats`] are not known yet.
-    unmatched_batches: BTreeMap<Revision, ReceivedBatch>,
+    batches: BatchMatcher,
 }
 
 /// What the event loop knows about a call.
@@ -168,7 +139,7 @@ pub struct CompletedCall {
     /// The reply to pass to the driver.
     pub reply: StoreReply,
     /// The size and timing of the write, if the request was to write a batch.
-    pub write: Option<WriteStats>,
+    pub(crate) write: Option<WriteStats>,
     /// Whether the request is one that renewals don't depend on, such as a history compaction. The
     /// result of such a request says nothing about whether the store accepts writes. For example,
     /// the store always refuses the outages of a replaced driver.
@@ -195,56 +166,6 @@ impl CompletedCall {
     }
 }
 
-/// Size and timing of a batch write.
-#[derive(Debug)]
-pub struct WriteStats {
-    /// The size record. Its revision is 0 if the batch was not stored.
-    pub row: SizeRecord,
-    /// Whether the batch is a renewal.
-    pub is_renewal: bool,
-    /// How long encoding took; zero if another process wrote the batch.
-    pub encode_time: Duration,
-    /// How long the store took; zero if another process wrote the batch.
-    pub store_time: Duration,
-    /// Whether `store_time` includes a delay of a simulated store.
-    pub(crate) has_simulated_delay: bool,
-    /// When the reply arrived. `None` if another process wrote the
-    /// batch, or the reply was lost.
-    pub(crate) stored_at: Option<ReplyTime>,
-}
-
-/// The time at which a reply of the store arrived, in real time and in cluster time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplyTime {
-    pub real: Instant,
-    pub cluster: ClusterTime,
-}
-
-impl WriteStats {
-    /// Adds the cluster time by which a simulation has delayed the write.
-    pub(crate) fn add_simulated_delay(&mut self, delay: Duration) {
-        self.store_time += delay;
-        self.has_simulated_delay |= !delay.is_zero();
-    }
-
-    pub(crate) fn is_stored(&self) -> bool {
-        self.row.revision > 0
-    }
-}
-
-/// A batch from the watch.
-#[derive(Debug)]
-pub(crate) struct ReceivedBatch {
-    pub update: Arc<LeaseUpdate>,
-    /// The batch that the watch delivered before this one, or that was stored at the start.
-    pub previous: Option<Arc<LeaseUpdate>>,
-    /// When the watch delivered it.
-    pub time: ClusterTime,
-}
-
-/// A batch from the watch, with the size and timing of its write.
-pub(crate) type StoredBatch = (WriteStats, ReceivedBatch);
-
 struct PendingCall {
     id: CallId,
     is_batch_write: bool,
@@ -263,24 +184,15 @@ impl StoreClient {
         samples: SampleRecorder,
     ) -> Result<Self, StoreError> {
         let watcher = LeaseWatcher::new(&*store.store, revision, leases.map(|(state, _)| state))?;
-        let last_size_record = leases.and_then(|(state, update)| {
-            LastSizeRecord::read(&*store.store, state, update.time.time())
-        });
+        let unrecorded = Arc::clone(&watcher.unrecorded);
         Ok(Self {
+            sizes: SizeRecorder::new(&*store.store, leases, samples, unrecorded),
             store,
-            samples,
-            estimators: Arc::default(),
-            last_size_record,
-            has_renewed: false,
-            commits: PendingCommits::default(),
-            unrecorded: Arc::clone(&watcher.unrecorded),
             watcher: Some(watcher),
             threads: None,
             history_pins,
             pending_calls: Vec::new(),
-            latest_batch: leases.map(|(_, update)| update.clone()),
-            unmatched_writes: BTreeMap::new(),
-            unmatched_batches: BTreeMap::new(),
+            batches: BatchMatcher::new(leases.map(|(_, update)| update.clone())),
         })
     }
 
@@ -294,7 +206,8 @@ impl StoreClient {
             let post = threads.post.clone();
             let is_stopping = threads.is_stopping.clone();
             threads.spawn(&self.store, move |store| {
-                let result = watcher.run(store, &*post, &is_stopping);
+                let post = |event, time| post(StoreEvent::Watched(Box::new(event), time));
+                let result = watcher.run(store, post, &is_stopping);
                 result.err().map(StoreEvent::WatchFailed)
             });
         }
@@ -359,7 +272,11 @@ impl StoreClient {
             });
         }
         let additions = match &call.request {
-            StoreRequest::Write(write) => Some(self.additions_for(write, context)),
+            StoreRequest::Write(write) => Some(self.sizes.additions_for(
+                write,
+                context.snapshot_every,
+                context.is_near_end,
+            )),
             _ => None,
         };
         let completed = self.run(StoreEvent::CallCompleted, move |store| {
@@ -383,28 +300,6 @@ impl StoreClient {
                 .expect_snapshot(*revision, delta_log.batch().clone());
         }
         Some(completed)
-    }
-
-    fn additions_for(&mut self, write: &BatchWrite, context: CallContext) -> SizeRecordAdditions {
-        let times = self.samples.times_for(write);
-        // A size record that equals the one before it takes almost no space in a pack. So the times
-        // of commits go into one that differs anyway: one with a sample, or the first of a pack.
-        let pack_of = |time: ClusterTime| time.floor_to(MERGED_BUCKET);
-        let begins_pack = self.commits.oldest().map(pack_of) < Some(pack_of(write.time.time()));
-        // In real time, the slowest commit is stored at once, because the process can be stopped
-        // long before the next sample. A fast simulation must store the same bytes on any machine.
-        let has_peak = self.samples.is_in_real_time() && self.commits.has_new_peak();
-        let are_commits_due = times.is_some() || begins_pack || context.is_near_end || has_peak;
-        let previous = self.last_size_record;
-        SizeRecordAdditions {
-            estimators: Arc::clone(&self.estimators),
-            previous_position: previous.and_then(|last| last.position_before(write)),
-            snapshot_every: context.snapshot_every,
-            times,
-            commits: are_commits_due.then(|| self.commits.windows()),
-            unrecorded_bytes: lock(&self.unrecorded).for_write(write),
-            is_startup: !self.has_renewed,
-        }
     }
 
     /// The reason to refuse a request without sending it to the store, if too many calls are
@@ -460,42 +355,26 @@ impl StoreClient {
         }
     }
 
-    /// Handles the reply to a batch write at `time`.
-    ///
-    /// A batch is returned once, when both its reply and its event of the watch have arrived, in
-    /// either order.
+    /// Handles the reply to a batch write at `time`. Returns the batches that are now complete.
     pub(crate) fn on_written_batch(
         &mut self,
         mut write: WriteStats,
         time: ClusterTime,
     ) -> Vec<StoredBatch> {
-        let revision = write.row.revision;
         let mut stored = Vec::new();
         if write.is_stored() {
-            self.has_renewed |= write.is_renewal;
-            self.last_size_record = Some(LastSizeRecord::of(&write.row));
-            self.commits.remove(write.row.commits());
-            self.commits.add(write.row.time, write.store_time);
+            self.sizes.on_written(&write);
             write.stored_at = Some(ReplyTime {
                 real: now(),
                 cluster: time,
             });
-            match self.unmatched_batches.remove(&revision) {
-                Some(batch) => stored.push((write, batch)),
-                None => {
-                    self.unmatched_writes.insert(revision, write);
-                }
-            }
+            stored.extend(self.batches.on_write(write));
         }
         // Any batch from the watch that is still unmatched was written by another process, or the
         // reply to its write was lost. Its size must be read from its stored size record.
-        let others = self.unmatched_batches.values();
-        let others: Vec<_> = others.map(|batch| batch.update.clone()).collect();
-        stored.extend(
-            others
-                .iter()
-                .filter_map(|update| self.read_size_record(update)),
-        );
+        for update in self.batches.unmatched() {
+            stored.extend(self.read_size_record(&update));
+        }
         stored
     }
 
@@ -506,19 +385,9 @@ impl StoreClient {
         update: &Arc<LeaseUpdate>,
         time: ClusterTime,
     ) -> Option<StoredBatch> {
-        let batch = ReceivedBatch {
-            update: update.clone(),
-            previous: self.latest_batch.replace(update.clone()),
-            time,
-        };
-        // The watch delivers revisions in order. If an earlier write is still unmatched, the watch
-        // has skipped it and will never deliver it, so forget it.
-        self.unmatched_writes
-            .retain(|revision, _| *revision >= update.revision);
-        if let Some(write) = self.unmatched_writes.remove(&update.revision) {
-            return Some((write, batch));
+        if let Some(stored) = self.batches.on_batch(update, time) {
+            return Some(stored);
         }
-        self.unmatched_batches.insert(update.revision, batch);
         // If a write is pending, this may be its batch, so wait for the reply. Otherwise no reply
         // will come, and the size must be read from the store.
         if self.has_pending_write() {
@@ -547,17 +416,8 @@ impl StoreClient {
         revision: Revision,
         row: Option<Box<SizeRecord>>,
     ) -> Option<StoredBatch> {
-        let batch = self.unmatched_batches.remove(&revision)?;
-        let row = *row?;
-        self.last_size_record = Some(LastSizeRecord::of(&row));
-        let write = WriteStats {
-            is_renewal: row.is_renewal(),
-            row,
-            encode_time: Duration::ZERO,
-            store_time: Duration::ZERO,
-            has_simulated_delay: false,
-            stored_at: None,
-        };
+        let (write, batch) = self.batches.on_size_record(revision, row)?;
+        self.sizes.on_size_record(&write.row);
         Some((write, batch))
     }
 
@@ -589,10 +449,6 @@ fn is_optional(request: &StoreRequest) -> bool {
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
     ) || matches!(request, StoreRequest::SwapRecord(swap) if swap.creates_tables())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn execute_call(
@@ -694,168 +550,5 @@ impl Drop for Threads {
                 "the store did not answer within {SHUTDOWN_TIMEOUT:?}: the process ends, and pending writes may be lost"
             );
         }
-    }
-}
-
-/// Watches all keys of the store, counts the written bytes for the size records, and decodes the
-/// leases. If the watch misses revisions, the watcher reads all leases from the store again.
-struct LeaseWatcher {
-    watch: Box<dyn Watch>,
-    decoder: WatchDecoder,
-    /// Whether revisions were missed and the leases have not been read again yet.
-    is_behind: bool,
-    /// The last revision that was delivered.
-    revision: Revision,
-    /// The store's revision at the start. Events up to it are counted, but not delivered. `None`
-    /// once the watch has passed it.
-    start_revision: Option<Revision>,
-    unrecorded: Arc<Mutex<UnrecordedBytes>>,
-}
-
-impl LeaseWatcher {
-    /// Creates a watcher that delivers the revisions after `revision`, at which the store had this
-    /// `state`. May block.
-    ///
-    /// The underlying watch begins earlier: after the last batch, or at the creation of the
-    /// cluster. No size record includes the bytes that were written since then, so they must be
-    /// counted for the next one.
-    fn new(
-        store: &dyn Metastorage,
-        revision: Revision,
-        state: Option<&StoredState>,
-    ) -> Result<Self, StoreError> {
-        let recorded = match state {
-            Some(state) => state.revision,
-            None => match store.get(RECORD_KEY, None) {
-                Ok(Some(record)) => record.create_revision.saturating_sub(1),
-                _ => revision,
-            },
-        };
-        let recorded = recorded.clamp(revision.saturating_sub(MAX_EARLIER_REVISIONS), revision);
-        let watch = match store.watch(b"", recorded + 1) {
-            Err(StoreError::Compacted { .. }) => store.watch(b"", revision + 1)?,
-            watch => watch?,
-        };
-        Ok(Self {
-            watch,
-            decoder: state.map(WatchDecoder::from_state).unwrap_or_default(),
-            is_behind: false,
-            revision,
-            start_revision: (recorded < revision).then_some(revision),
-            unrecorded: Arc::new(Mutex::new(UnrecordedBytes::after(recorded))),
-        })
-    }
-
-    /// Posts all revisions until the process ends.
-    #[allow(clippy::disallowed_methods, reason = "runs on a thread of its own")]
-    fn run(
-        mut self,
-        store: &dyn Metastorage,
-        post: &EventHandler,
-        is_stopping: &AtomicBool,
-    ) -> Result<(), DaemonError> {
-        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
-        let mut check_at = now() + MAX_WATCH_SILENCE;
-        while !is_stopping.load(Ordering::Relaxed) {
-            match self.next(store, WATCH_POLL_INTERVAL)? {
-                Some((event, decode_time)) => {
-                    backoff.reset();
-                    self.revision = event.revision;
-                    check_at = now() + MAX_WATCH_SILENCE;
-                    post(StoreEvent::Watched(Box::new(event), decode_time));
-                }
-                None if self.is_behind => thread::sleep(backoff.next_delay()),
-                // A restore can take the store back to an earlier revision. The watch then waits
-                // silently for a revision that is far ahead. So after some silence, check the
-                // store's revision.
-                None if now() >= check_at => {
-                    self.is_behind = store
-                        .revision()
-                        .is_ok_and(|revision| revision < self.revision);
-                    check_at = now() + MAX_WATCH_SILENCE / 3;
-                    if self.is_behind {
-                        warn!(
-                            "the store has lost writes: it is back before revision {}",
-                            self.revision
-                        );
-                    }
-                }
-                None => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// The next revision within `timeout`, and how long it took to decode.
-    ///
-    /// Another process may compact history before this one has seen it. Then the leases are read
-    /// again, now or, if the store is unavailable, in a later call.
-    fn next(
-        &mut self,
-        store: &dyn Metastorage,
-        timeout: Duration,
-    ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
-        if !self.is_behind {
-            let Some(event) = self.next_lease_event(store, timeout).transpose() else {
-                return Ok(None);
-            };
-            let began = now();
-            let decoded = match event {
-                Ok(event) => self.decoder.decode(store, &event),
-                Err(error) => Err(error.into()),
-            };
-            match decoded {
-                Ok(event) => return Ok(Some((event, began.elapsed()))),
-                Err(ReadError::Store(
-                    error @ (StoreError::Compacted { .. } | StoreError::Unavailable(_)),
-                )) => warn!("the watch has missed revisions, the leases are read again: {error}"),
-                Err(error) => return Err(error.into()),
-            }
-            self.is_behind = true;
-        }
-        let began = now();
-        match self.catch_up(store) {
-            Ok(event) => Ok(Some((event, began.elapsed()))),
-            Err(ReadError::Store(StoreError::Unavailable(_))) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// The next event after the start that changes keys of the leases.
-    fn next_lease_event(
-        &mut self,
-        store: &dyn Metastorage,
-        timeout: Duration,
-    ) -> Result<Option<WatchEvent>, StoreError> {
-        loop {
-            let event = match (self.watch.next(timeout), self.start_revision) {
-                (Ok(Some(event)), _) => event,
-                // The watch failed among the revisions from before the start of this process. Those
-                // are read only to count their bytes, so skip them instead of failing.
-                (Err(_), Some(start)) => {
-                    self.start_revision = None;
-                    self.watch = store.watch(b"", start + 1)?;
-                    continue;
-                }
-                (result, _) => return result,
-            };
-            self.start_revision.take_if(|start| event.revision > *start);
-            let event = lock(&self.unrecorded).count(event);
-            if event.is_some() && self.start_revision.is_none() {
-                return Ok(event);
-            }
-        }
-    }
-
-    fn catch_up(&mut self, store: &dyn Metastorage) -> Result<WatchedRevision, ReadError> {
-        // The watch starts before the read: a revision between the two is delivered twice instead
-        // of never.
-        let revision = store.revision()?;
-        self.watch = store.watch(b"", revision + 1)?;
-        self.start_revision = None;
-        *lock(&self.unrecorded) = UnrecordedBytes::after(revision);
-        let event = self.decoder.catch_up(store)?;
-        self.is_behind = false;
-        Ok(event)
     }
 }
