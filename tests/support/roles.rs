@@ -46,7 +46,7 @@ pub fn assert_role_on_every_route(client: &BlockingHttpClient, role: &str, url: 
             };
             assert_eq!(
                 description["security"], security,
-                "{method} {path}: see RULES in src/server/roles.rs"
+                "{method} {path}: see the declaration of the route"
             );
             let refusal = (rank(role) < rank(required)).then_some(if role == "anonymous" {
                 401

@@ -34,7 +34,7 @@ use tracing::{Instrument, Span, debug, field, info, info_span};
 use crate::server::extract::{ApiError, PeerAddress};
 use crate::server::origin::{is_forwarded, is_local, is_same_origin};
 use crate::server::peer_user::PeerUser;
-use crate::server::roles::AccessRole;
+use crate::server::roles::{AccessRole, RouteRoles};
 
 /// Authentication and permissions of a server.
 #[derive(Clone, Debug, Default)]
@@ -322,7 +322,7 @@ impl Access {
 /// Middleware that refuses unauthorized requests, and logs the senders of those that can change the
 /// cluster.
 pub(super) async fn check(
-    State(access): State<Arc<Access>>,
+    State((access, roles)): State<(Arc<Access>, Arc<RouteRoles>)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
@@ -333,13 +333,11 @@ pub(super) async fn check(
         _ if method.is_safe() && path == "/metrics" && !access.has_credentials() => {
             AccessRole::Anonymous
         }
-        Some(route) => {
-            AccessRole::required_for(method.as_str(), route.as_str()).ok_or_else(|| {
-                let detail =
-                    format!("no role may use the method {method} for {path}: see /openapi.json");
-                ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
-            })?
-        }
+        Some(route) => roles.required_for(method, route.as_str()).ok_or_else(|| {
+            let detail =
+                format!("no role may use the method {method} for {path}: see /openapi.json");
+            ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
+        })?,
         // No route matches, so the router's fallback will respond with an error. Any reader may see
         // that error.
         None => AccessRole::Reader,
@@ -402,6 +400,7 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::{route, routes};
 
     fn allowed(access: &Access, method: &str, path: &str, headers: &[(&str, &str)]) -> bool {
         let mut request = Request::builder().method(method).uri(path);
@@ -409,7 +408,8 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(axum::body::Body::empty()).unwrap();
-        let required = AccessRole::required_for(method, path).unwrap();
+        let (_, roles) = route::assemble(routes::route_methods());
+        let required = roles.required_for(request.method(), path).unwrap();
         let credentials = Credentials::of(&request);
         let role = access.authenticate(&credentials).role;
         access

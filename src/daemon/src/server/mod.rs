@@ -2,7 +2,12 @@
 //!
 //! Handlers read the cluster from the [`View`](crate::view::View) and change it through the
 //! [`CommandQueue`](crate::commands::CommandQueue). docs/HTTP.md describes the routes for people,
-//! `openapi.json` for programs.
+//! `/openapi.json` for programs.
+//!
+//! * `routes.rs`, [`node`] and [`waiting`] each declare the routes of one server, with the role
+//!   that each route needs. `route.rs` makes the router and the description of such a list;
+//! * `layers.rs` puts [`auth`], the limits and the metrics around a router;
+//! * [`api`] has the handlers of a driver, and the types of their responses.
 
 pub mod api;
 mod app;
@@ -10,6 +15,7 @@ pub mod auth;
 mod connections;
 pub mod dashboard;
 pub mod extract;
+mod layers;
 mod memory;
 pub mod metrics;
 pub mod node;
@@ -18,6 +24,7 @@ mod origin;
 mod peer_user;
 mod probes;
 pub(crate) mod roles;
+mod route;
 mod routes;
 mod sidecar;
 pub mod waiting;

@@ -5,14 +5,13 @@ use std::future::pending;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, LazyLock};
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, FromRef, State};
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use axum::routing::post;
 use leasehold_embed::embedded::{EmbeddedNode, Route};
 use leasehold_embed::handle::NodeHandle;
 use leasehold_embed::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
@@ -21,7 +20,6 @@ use leasehold_exchange::packet::{BINARY_STATISTICS_VERSION, PacketError, Version
 use leasehold_format::model::ids::GroupId;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::server::api::load::WindowParameters;
@@ -30,11 +28,13 @@ use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
 use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
+use crate::server::layers::{method_not_allowed, with_layers};
 use crate::server::memory::{self, MemoryBudget};
 use crate::server::metrics::{self, ClientRequestMetrics};
-use crate::server::openapi::{self, RouteMethod};
+use crate::server::openapi::{Body, Document};
 use crate::server::probes::Probe;
-use crate::server::routes::{method_not_allowed, with_layers};
+use crate::server::roles::AccessRole::{Anonymous, Node, Reader};
+use crate::server::route::{self, RouteMethod};
 use crate::server::sidecar::{self, HeldLease};
 use crate::view::stall_error;
 
@@ -77,76 +77,75 @@ impl FromRef<NodeService> for Option<EmbeddedNode> {
 pub async fn serve(listener: TcpListener, service: NodeService) {
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
-    let routes = route_methods(&memory)
-        .into_iter()
-        .fold(Router::new(), |router, route| {
-            router.route(route.path, route.handler)
-        })
+    let (routes, roles) = route::assemble(route_methods(&memory));
+    let routes = routes
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .with_state(service);
     let tls = access.tls.clone();
-    let router = with_layers(routes, access, memory, RequestMetrics::default());
+    let router = with_layers(routes, roles, access, memory, RequestMetrics::default());
     serve_connections(listener, tls, router, Box::pin(pending())).await;
 }
 
 /// All routes, with their descriptions for `/openapi.json`.
 fn route_methods(memory: &MemoryBudget) -> Vec<RouteMethod<NodeService>> {
     let account_body = from_fn_with_state((memory.clone(), MAX_CHUNK_BYTES), memory::account_body);
-    let requests = post(requests)
+    let requests = requests
         .layer(DefaultBodyLimit::max(MAX_CHUNK_BYTES))
         .layer(account_body);
     vec![
-RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", sidecar::lease)
-.summary("lease", "Fencing token and remaining time of a partition")
-.details("The response is 404 if this node may not serve the partition now.")
-.returns::<HeldLease>(),
-RouteMethod::get("/v1/route/{kind}/{object}/{partition}", sidecar::route)
-.summary("route", "Node and advertised address for a partition")
-.details("The node asks a driver. The response is 404 if the partition has no lease.")
-.returns::<Route>(),
-RouteMethod::get("/v1/events", sidecar::events)
-.summary("events", "Changes of the leases of this node")
-.details("Server-sent events `acquired`, `ending` and `ended`. Their data is JSON: `event`, and `leases` with the `group` and \
+        RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", Reader, sidecar::lease)
+            .summary("lease", "Fencing token and remaining time of a partition")
+            .details("The response is 404 if this node may not serve the partition now.")
+            .returns::<HeldLease>(),
+        RouteMethod::get("/v1/route/{kind}/{object}/{partition}", Reader, sidecar::route)
+            .summary("route", "Node and advertised address for a partition")
+            .details("The node asks a driver. The response is 404 if the partition has no lease.")
+            .returns::<Route>(),
+        RouteMethod::get("/v1/events", Reader, sidecar::events)
+            .summary("events", "Changes of the leases of this node")
+            .details("Server-sent events `acquired`, `ending` and `ended`. Their data is JSON: `event`, and `leases` with the `group` and \
                  the `token` of each. A stream begins with the leases under which the node serves. Events give no right to serve.")
-.media("Success", &["text/event-stream"]),
-        RouteMethod::get("/healthz", health)
+            .media("Success", &["text/event-stream"]),
+        RouteMethod::get("/healthz", Anonymous, health)
             .summary("health", "Health check")
             .json::<Health>(200, "Healthy")
             .json::<Health>(503, "Degraded"),
-        RouteMethod::get("/livez", live)
+        RouteMethod::get("/livez", Anonymous, live)
             .summary("live", "Whether the process works, or needs a restart")
             .query::<Probe>()
             .json::<Health>(200, "Alive")
             .json::<Health>(503, "A check fails"),
-        RouteMethod::get("/readyz", ready)
+        RouteMethod::get("/readyz", Anonymous, ready)
             .summary("ready", "Whether the node can get leases")
             .query::<Probe>()
             .json::<Health>(200, "Ready")
             .json::<Health>(503, "A check fails"),
-        RouteMethod::get("/metrics", metrics)
+        RouteMethod::get("/metrics", Reader, metrics)
             .summary("metrics", "Metrics for Prometheus")
             .media("OpenMetrics text format", &["application/openmetrics-text"]),
-        RouteMethod::get("/openapi.json", open_api)
+        RouteMethod::get("/openapi.json", Anonymous, open_api)
             .summary("openapi", "This document")
             .media("Success", &["application/json"]),
-        RouteMethod::get(LEASES, leases)
+        RouteMethod::get(LEASES, Reader, leases)
             .summary("leases", "Leases under which the node serves, in pages")
             .query::<LeaseParameters>()
             .returns::<ServedLeases>(),
-        RouteMethod::get(KEY_STATISTICS, windows)
+        RouteMethod::get(KEY_STATISTICS, Reader, windows)
             .summary("keyStatistics", "Cost of the requests by table")
             .returns::<Windows>(),
-        RouteMethod::get("/v1/key-statistics/{window}", window)
+        RouteMethod::get("/v1/key-statistics/{window}", Reader, window)
             .summary("keyStatisticsOfWindow", "Key statistics of 10 seconds")
             .query::<WindowParameters>()
             .media("Success", &["application/json", "application/octet-stream"]),
-        RouteMethod::new("post", REQUESTS, requests)
+        // A reader may not send client requests, because the load that they add can make the driver
+        // move leases.
+        RouteMethod::post(REQUESTS, Node, requests)
             .summary("requests", "Count client requests")
             .details(
                 "A list of objects with `group`, `key` and `cost`, or a chunk as described in docs/FORMATS.md.",
             )
-            .request(json!({"content": {"application/json": {}, "application/octet-stream": {}}}))
+            .request(Body::new(None, &["application/json", "application/octet-stream"], None))
             .returns::<ChunkReply>(),
     ]
 }
@@ -158,22 +157,21 @@ async fn not_found(uri: Uri) -> ApiError {
     ))
 }
 
-async fn open_api() -> Json<&'static Value> {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
-        let mut document = openapi::document(route_methods(&MemoryBudget::default()));
-        document["info"]["title"] = "leasehold node".into();
-        document["info"]["description"] =
-            "The leases of one node, for the service that runs next to it.".into();
+async fn open_api() -> Json<&'static Document> {
+    static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
+        let mut document = route::describe(route_methods(&MemoryBudget::default()));
+        document.info.title = "leasehold node".to_owned();
+        document.info.description =
+            "The leases of one node, for the service that runs next to it.".to_owned();
         // The base document is shared with drivers. Remove the parts that only their routes use.
-        document["tags"] = json!([]);
-        document["components"]["requestBodies"] = json!({});
-        if let Some(responses) = document["components"]["responses"].as_object_mut() {
-            responses.remove("Batch");
-        }
-        let paths = document["paths"].to_string();
-        if let Some(parameters) = document["components"]["parameters"].as_object_mut() {
-            parameters.retain(|name, _| paths.contains(&format!("/parameters/{name}\"")));
-        }
+        document.tags.clear();
+        let components = &mut document.components;
+        components.request_bodies.clear();
+        components.responses.remove("Batch");
+        components.parameters.retain(|name, _| {
+            let segment = format!("{{{name}}}");
+            document.paths.keys().any(|path| path.contains(&segment))
+        });
         document
     });
     Json(&DOCUMENT)

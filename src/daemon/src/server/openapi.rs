@@ -1,175 +1,202 @@
-//! `/openapi.json`: the description of all routes.
+//! The types of `/openapi.json`, the description of a server in OpenAPI 3.1.
 //!
-//! It comes from the route table, and from the types of parameters, bodies and responses with their
+//! It comes from the routes, and from the types of parameters, bodies and responses with their
 //! documentation. `openapi.json` contains the rest: general information, path parameters, errors,
-//! and operations of scenarios.
+//! and operations of scenarios. `tests/http/openapi.rs` checks the complete document.
 
-use axum::handler::Handler;
-use axum::routing::{self, MethodRouter};
+use std::collections::BTreeMap;
+
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::server::api::Problem;
-use crate::server::app::App;
-use crate::server::roles::AccessRole;
 
-/// The parts of the document that belong to no single route. `tests/http/openapi.rs` checks the
-/// complete document.
-const BASE: &str = include_str!("openapi.json");
-
-/// One method of a route: its handler and its description.
-pub(crate) struct RouteMethod<S = App> {
-    pub path: &'static str,
-    pub handler: MethodRouter<S>,
-    method: &'static str,
-    description: Value,
-    parameters: Vec<Value>,
-    /// Functions that add the schemas of this method's JSON responses to the document.
-    schemas: Vec<fn(&mut SchemaGenerator) -> Schema>,
+/// The whole description. A `Value` in it is copied from `openapi.json`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Document {
+    pub components: Components,
+    pub info: Info,
+    openapi: String,
+    /// The operations by path and method.
+    #[serde(skip_deserializing)]
+    pub paths: BTreeMap<&'static str, BTreeMap<String, Operation>>,
+    servers: Value,
+    pub tags: Vec<Value>,
 }
 
-impl<S: Clone + Send + Sync + 'static> RouteMethod<S> {
-    pub(crate) fn get<T: 'static>(path: &'static str, handler: impl Handler<T, S>) -> Self {
-        Self::new("get", path, routing::get(handler))
-    }
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Info {
+    pub description: String,
+    license: Value,
+    pub title: String,
+    #[serde(skip_deserializing)]
+    version: &'static str,
+}
 
-    /// Begins the description of `method` on `path`. `handler` must accept only that HTTP method.
-    pub(crate) fn new(method: &'static str, path: &'static str, handler: MethodRouter<S>) -> Self {
-        let segments = path.split('/');
-        let names = segments.filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
-        let responses = json!({
-            "4XX": reference("responses", "Problem"),
-            "503": reference("responses", "Unavailable"),
+/// The parts to which operations refer by name.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Components {
+    pub parameters: Map<String, Value>,
+    pub request_bodies: Map<String, Value>,
+    pub responses: Map<String, Value>,
+    #[serde(skip_deserializing)]
+    schemas: Map<String, Value>,
+    security_schemes: Value,
+}
+
+/// The description of one method of a route.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Operation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<&'static str>,
+    pub operation_id: &'static str,
+    pub parameters: Vec<Parameter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_body: Option<Body>,
+    /// The responses by status, such as `200` or `4XX`.
+    pub responses: BTreeMap<String, Body>,
+    /// The ways to get access, of which a client needs one. Empty if it needs none.
+    pub security: Vec<Security>,
+    pub summary: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<&'static str>,
+    /// Functions that add the schemas of the JSON responses to the document.
+    #[serde(skip)]
+    pub schemas: Vec<fn(&mut SchemaGenerator) -> Schema>,
+}
+
+/// A credential, with the name of the role that it must give.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Security {
+    Token([&'static str; 1]),
+    Certificate([&'static str; 1]),
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Parameter {
+    Shared(Reference),
+    Inline {
+        description: Option<Value>,
+        #[serde(rename = "in")]
+        location: &'static str,
+        name: String,
+        schema: Value,
+    },
+}
+
+/// The description of a request body or of a response.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Body {
+    Shared(Reference),
+    Inline {
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        content: BTreeMap<&'static str, MediaType>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        description: Option<&'static str>,
+    },
+}
+
+#[derive(Serialize)]
+pub(crate) struct MediaType {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<Value>,
+}
+
+/// A reference to one of the [`Components`].
+#[derive(Serialize)]
+pub(crate) struct Reference {
+    #[serde(rename = "$ref")]
+    pub target: String,
+}
+
+impl Reference {
+    pub(crate) fn to(kind: &str, name: &str) -> Self {
+        let target = format!("#/components/{kind}/{name}");
+        Self { target }
+    }
+}
+
+impl Body {
+    /// A body that has the same schema in each of these media types.
+    pub(crate) fn new(
+        description: Option<&'static str>,
+        types: &[&'static str],
+        schema: Option<Schema>,
+    ) -> Self {
+        let content = types.iter().map(|name| {
+            let schema = schema.clone().map(Schema::to_value);
+            (*name, MediaType { schema })
         });
-        Self {
-            path,
-            handler,
-            method,
-            description: json!({"responses": responses}),
-            parameters: names.map(|name| reference("parameters", name)).collect(),
-            schemas: Vec::new(),
+        Self::Inline {
+            content: content.collect(),
+            description,
         }
     }
 
-    fn with(mut self, field: &str, value: Value) -> Self {
-        self.description[field] = value;
-        self
+    /// A body that `openapi.json` describes.
+    pub(crate) fn shared(kind: &str, name: &str) -> Self {
+        Self::Shared(Reference::to(kind, name))
     }
+}
 
-    /// Sets the OpenAPI tag, which is the heading under which the method is listed.
-    pub(crate) fn tag(self, tag: &str) -> Self {
-        self.with("tags", json!([tag]))
-    }
-
-    /// Sets the method's `operationId` and its summary of one line.
-    pub(crate) fn summary(self, id: &str, summary: &str) -> Self {
-        self.with("operationId", id.into())
-            .with("summary", summary.into())
-    }
-
-    /// Sets a longer description, which is shown in addition to the summary.
-    pub(crate) fn details(self, details: &str) -> Self {
-        self.with("description", details.into())
-    }
-
-    /// Describes each field of `T` as a query parameter.
-    pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
-        let mut schema = request_schema::<T>().to_value();
-        let fields = schema["properties"].as_object_mut().map(std::mem::take);
-        for (name, mut schema) in fields.unwrap_or_default() {
-            // schemars gives an `Option` two types, the second of which is null. A query parameter
-            // can only be absent, so keep just the first type.
-            if let Some(kind) = schema["type"].get(0).cloned() {
-                schema["type"] = kind;
+impl Document {
+    pub(crate) fn new(paths: BTreeMap<&'static str, BTreeMap<String, Operation>>) -> Self {
+        #[expect(clippy::expect_used, reason = "the text is part of the program")]
+        let mut document: Self =
+            serde_json::from_str(include_str!("openapi.json")).expect("openapi.json is valid");
+        let mut generator = generator(SchemaSettings::draft2020_12().for_serialize());
+        // No route names `Problem`, but the error responses in `openapi.json` refer to its schema.
+        generator.subschema_for::<Problem>();
+        for operation in paths.values().flat_map(BTreeMap::values) {
+            for generate in &operation.schemas {
+                generate(&mut generator);
             }
-            let fields = schema.as_object_mut();
-            let description = fields.and_then(|fields| fields.remove("description"));
-            self.parameters.push(json!({
-                "name": name, "in": "query", "description": description, "schema": schema,
-            }));
         }
-        self
+        document.components.schemas = generator.take_definitions(true);
+        document.info.version = env!("CARGO_PKG_VERSION");
+        document.paths = paths;
+        document
     }
 
-    /// Describes the request body as optional JSON with the schema of `T`.
-    pub(crate) fn body<T: JsonSchema>(self) -> Self {
-        let content = json!({"application/json": {"schema": request_schema::<T>()}});
-        self.request(json!({"content": content}))
-    }
-
-    /// Sets the description of the request body to a literal OpenAPI object.
-    pub(crate) fn request(self, body: Value) -> Self {
-        self.with("requestBody", body)
-    }
-
-    /// Describes the usual response: status 200, and JSON with the schema of `T`.
-    pub(crate) fn returns<T: JsonSchema>(self) -> Self {
-        self.json::<T>(200, "Success")
-    }
-
-    /// Describes a response with this status, and JSON with the schema of `T`.
-    pub(crate) fn json<T: JsonSchema>(mut self, status: u16, description: &str) -> Self {
-        self.schemas.push(SchemaGenerator::subschema_for::<T>);
-        let schema = reference("schemas", &T::schema_name());
-        let content = json!({"application/json": {"schema": schema}});
-        self.response(
-            status,
-            json!({"description": description, "content": content}),
-        )
-    }
-
-    /// Describes a response with status 200 in one of these media types, without a schema.
-    pub(crate) fn media(self, description: &str, types: &[&str]) -> Self {
-        let content: Value = types
-            .iter()
-            .map(|media_type| (*media_type, json!({"schema": {}})))
-            .collect();
-        self.response(200, json!({"description": description, "content": content}))
-    }
-
-    /// Sets the description of the response with this status to a literal OpenAPI object.
-    pub(crate) fn response(mut self, status: u16, response: Value) -> Self {
-        self.description["responses"][status.to_string()] = response;
-        self
+    #[expect(clippy::expect_used, reason = "all keys are strings")]
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("the document is JSON")
     }
 }
 
-/// A reference to a component of the document.
-pub(crate) fn reference(kind: &str, name: &str) -> Value {
-    json!({"$ref": format!("#/components/{kind}/{name}")})
-}
-
-/// The description of these methods in OpenAPI 3.1.
-pub(crate) fn document<S>(methods: Vec<RouteMethod<S>>) -> Value {
-    #[expect(clippy::expect_used, reason = "the text is part of the program")]
-    let mut document: Value = serde_json::from_str(BASE).expect("openapi.json is valid JSON");
-    document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
-    let mut generator = generator(SchemaSettings::draft2020_12().for_serialize());
-    // No route names `Problem`, but the error responses in `BASE` refer to its schema.
-    generator.subschema_for::<Problem>();
-    for mut route in methods {
-        for generate in route.schemas {
-            generate(&mut generator);
+/// A query parameter for each field of `T`.
+pub(crate) fn query_parameters<T: JsonSchema>() -> Vec<Parameter> {
+    let mut parameters = Vec::new();
+    let mut schema = request_schema::<T>().to_value();
+    let fields = schema["properties"].as_object_mut().map(std::mem::take);
+    for (name, mut schema) in fields.unwrap_or_default() {
+        // schemars gives an `Option` two types, the second of which is null. A query parameter
+        // can only be absent, so keep just the first type.
+        if let Some(kind) = schema["type"].get(0).cloned() {
+            schema["type"] = kind;
         }
-        if let Some(role) = AccessRole::required_for(&route.method.to_uppercase(), route.path) {
-            route.description["security"] = match role {
-                AccessRole::Anonymous => json!([]),
-                role => json!([{"token": [role.name()]}, {"certificate": [role.name()]}]),
-            };
-        }
-        route.description["parameters"] = route.parameters.into();
-        document["paths"][route.path][route.method] = route.description;
+        let fields = schema.as_object_mut();
+        let description = fields.and_then(|fields| fields.remove("description"));
+        parameters.push(Parameter::Inline {
+            description,
+            location: "query",
+            name,
+            schema,
+        });
     }
-    for (name, schema) in generator.take_definitions(true) {
-        document["components"]["schemas"][name] = schema;
-    }
-    document
+    parameters
 }
 
 /// The schema of query parameters or of a body, without references.
-fn request_schema<T: JsonSchema>() -> Schema {
+pub(crate) fn request_schema<T: JsonSchema>() -> Schema {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.inline_subschemas = true;
         settings.meta_schema = None;

@@ -1,27 +1,20 @@
-//! The table of all routes of `leasehold run` and `leasehold driver`. Each entry has both the
-//! handler and its description for `/openapi.json`. This file also has the layers (authorization,
-//! limits and metrics) that every server puts around its routes.
+//! The table of all routes of `leasehold run` and `leasehold driver`. Each entry has the path, the
+//! lowest role that may call it, the handler, and the description for `/openapi.json`.
 
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
 
-use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
+use axum::extract::State;
+use axum::http::Uri;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state, map_response_with_state};
+use axum::middleware::map_response_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, patch, post, put};
 use axum::{Extension, Router};
 use leasehold_embed::embedded::Route;
 use leasehold_embed::sockets::CONNECT_PATH;
-use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::records::outages::OutageList;
 use leasehold_metadata::records::sizes::SizeReport;
 use leasehold_metadata::start::{InitRequest, Initialized};
-use serde_json::json;
-use tokio::time::timeout;
-use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
@@ -29,36 +22,23 @@ use crate::server::api::{
     TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
     table_sizes, tables, time_range,
 };
-use crate::server::app::{App, RequestMetrics};
-use crate::server::auth::{self, Access};
+use crate::server::app::App;
 use crate::server::extract::ApiError;
-use crate::server::memory::{self, Accounted, MemoryBudget};
-use crate::server::openapi::{self, RouteMethod, reference};
+use crate::server::layers::{method_not_allowed, with_layers};
+use crate::server::memory::Accounted;
+use crate::server::openapi::Body;
 use crate::server::probes::Probe;
+use crate::server::roles::AccessRole::{Admin, Anonymous, Node, Reader};
+use crate::server::route::{self, RouteMethod};
 use crate::server::{dashboard, metrics};
 use crate::view::View;
-
-/// Largest request body, bytes. Some routes have their own limit.
-const MAX_BODY_BYTES: usize = 64 * 1024;
-
-/// Longest pause between two parts of a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Time from the head of a request to the head of its response. Includes the request body.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The description of the status 202 in `/openapi.json`.
 const IN_PROGRESS: &str = "The change is in progress";
 
-static OPEN_API: LazyLock<String> =
-    LazyLock::new(|| openapi::document(route_methods()).to_string());
-
 /// The router of `leasehold run` and `leasehold driver`.
 pub(crate) fn router(app: App) -> Router {
-    let routes = route_methods().into_iter();
-    let routes = routes.fold(Router::new(), |router, route| {
-        router.route(route.path, route.handler)
-    });
+    let (routes, roles) = route::assemble(route_methods());
     let routes = routes
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
@@ -68,7 +48,7 @@ pub(crate) fn router(app: App) -> Router {
     } else {
         routes
     };
-    with_layers(routes, app.access, app.memory, app.request_metrics)
+    with_layers(routes, roles, app.access, app.memory, app.request_metrics)
 }
 
 /// Syncs the store before a response is sent, so that a client sees nothing that a crash could
@@ -83,7 +63,7 @@ async fn sync_store(
 }
 
 /// All routes, with their descriptions for `/openapi.json`.
-fn route_methods() -> Vec<RouteMethod> {
+pub(super) fn route_methods() -> Vec<RouteMethod<App>> {
     let groups = [
         ("Page", page()),
         ("Reading", reading()),
@@ -97,77 +77,77 @@ fn route_methods() -> Vec<RouteMethod> {
     groups.collect()
 }
 
-fn page() -> Vec<RouteMethod> {
+fn page() -> Vec<RouteMethod<App>> {
     vec![
-        RouteMethod::get("/", dashboard::index)
+        RouteMethod::get("/", Anonymous, dashboard::index)
             .summary("dashboard", "The dashboard")
             .media("HTML page", &["text/html"]),
-        RouteMethod::get("/page/{file}", dashboard::asset)
+        RouteMethod::get("/page/{file}", Anonymous, dashboard::asset)
             .summary("dashboardFile", "File of the dashboard")
             .media("The file", &["*/*"]),
     ]
 }
 
-fn reading() -> Vec<RouteMethod> {
+fn reading() -> Vec<RouteMethod<App>> {
     vec![
-        RouteMethod::get("/healthz", status::health)
+        RouteMethod::get("/healthz", Anonymous, status::health)
             .summary("health", "Health check")
             .json::<Health>(200, "Healthy")
             .json::<Health>(503, "Degraded"),
-        RouteMethod::get("/livez", status::live)
+        RouteMethod::get("/livez", Anonymous, status::live)
             .summary("live", "Whether the process works, or needs a restart")
             .query::<Probe>()
             .json::<Health>(200, "Alive")
             .json::<Health>(503, "The check `event_loop` fails"),
-        RouteMethod::get("/readyz", status::ready)
+        RouteMethod::get("/readyz", Anonymous, status::ready)
             .summary("ready", "Whether the process can take nodes and commands")
             .query::<Probe>()
             .json::<Health>(200, "Ready, also as a standby and without nodes")
             .json::<Health>(503, "The check `event_loop` or `store` fails"),
-        RouteMethod::get("/metrics", metrics::metrics)
+        RouteMethod::get("/metrics", Reader, metrics::metrics)
             .summary("metrics", "Metrics for Prometheus")
             .media("OpenMetrics text format", &["application/openmetrics-text"]),
-        RouteMethod::get("/openapi.json", open_api)
+        RouteMethod::get("/openapi.json", Anonymous, open_api)
             .summary("openapi", "This document")
             .media("Success", &["application/json"]),
-        RouteMethod::get("/v1/status", status::status)
+        RouteMethod::get("/v1/status", Reader, status::status)
             .summary("status", "Status of the server and the cluster")
             .returns::<status::StatusResponse>(),
-        RouteMethod::get("/v1/scenario", status::scenario)
+        RouteMethod::get("/v1/scenario", Reader, status::scenario)
             .summary("scenario", "Scenario with the current settings")
             .details("The format is that of scenario files, see docs/SCENARIOS.md.")
             .media("Success", &["application/json"]),
-        RouteMethod::get("/v1/nodes", status::nodes)
+        RouteMethod::get("/v1/nodes", Reader, status::nodes)
             .summary("nodes", "Nodes and placement drivers")
             .returns::<Nodes>(),
-        RouteMethod::get("/v1/nodes/{node}/key-statistics", load::list_windows)
+        RouteMethod::get("/v1/nodes/{node}/key-statistics", Reader, load::list_windows)
             .summary("keyStatistics", "Cost of a node's requests by table")
             .details("The response also has the size of the node's key statistics.")
             .returns::<NodeWindows>(),
-        RouteMethod::get("/v1/nodes/{node}/key-statistics/{window}", load::get_window)
+        RouteMethod::get("/v1/nodes/{node}/key-statistics/{window}", Reader, load::get_window)
             .summary("keyStatisticsOfWindow", "Key statistics of a node")
             .details("Key statistics cover a window of 10 seconds. docs/FORMATS.md describes their encodings.")
             .query::<load::WindowParameters>()
             .media("Success", &["application/json", "application/octet-stream"]),
-        RouteMethod::get("/v1/renewals", status::renewals)
+        RouteMethod::get("/v1/renewals", Reader, status::renewals)
             .summary("renewals", "Delay and remaining lease time of the last renewals")
             .query::<status::RenewalParameters>()
             .returns::<RenewalList>(),
-        RouteMethod::get("/v1/outages", outages::list)
+        RouteMethod::get("/v1/outages", Reader, outages::list)
             .summary("outages", "When partitions were not served, and why")
             .details("The list includes the outages of earlier runs, of other drivers and of an imported history.")
             .query::<outages::OutagesQuery>()
             .returns::<OutageList>(),
-        RouteMethod::get("/v1/outages/{number}", outages::get)
+        RouteMethod::get("/v1/outages/{number}", Reader, outages::get)
             .summary("outage", "Timeline and tables of an outage")
             .returns::<OutageDetails>(),
-        RouteMethod::get("/v1/peers", status::peers)
+        RouteMethod::get("/v1/peers", Reader, status::peers)
             .summary("exchange", "Connected node processes, and the traffic with them")
             .returns::<ExchangeStatus>(),
-        RouteMethod::get("/v1/formats", batches::formats)
+        RouteMethod::get("/v1/formats", Reader, batches::formats)
             .summary("formats", "Size of the current leases in each format")
             .returns::<Formats>(),
-        RouteMethod::get("/v1/events", status::events)
+        RouteMethod::get("/v1/events", Reader, status::events)
             .summary("events", "Event stream")
             .details(
                 "Server-sent events: `granted`, `elected`, `denied`, `expired`, `stored`, `write-unconfirmed`, \
@@ -176,59 +156,60 @@ fn reading() -> Vec<RouteMethod> {
                  docs/HTTP.md describes the data of each event. The stream ends when the server shuts down.",
             )
             .media("Success", &["text/event-stream"]),
-        RouteMethod::get("/v1/timeline", status::timeline)
+        RouteMethod::get("/v1/timeline", Reader, status::timeline)
             .summary("timeline", "Events and leases by holder of the last hour")
             .details(
                 "The response covers an hour of cluster time, but nothing from before the server started. Events about single leases and about \
                  stored batches are left out.",
             )
             .returns::<TimelineResponse>(),
-        RouteMethod::get("/v1/backup", backup::backup)
+        // A backup only reads, but it needs an administrator because it delays history compaction.
+        RouteMethod::get("/v1/backup", Admin, backup::backup)
             .summary("backup", "Backup of all keys at one revision")
             .details("docs/FORMATS.md describes the file. An interrupted backup lacks its end marker.")
             .media("Success", &["application/octet-stream"]),
-        RouteMethod::get("/v1/sizes", sizes::report)
+        RouteMethod::get("/v1/sizes", Reader, sizes::report)
             .summary("sizes", "Sizes of the stored batches over time, in buckets")
             .query::<sizes::SizesQuery>()
             .returns::<SizeReport>(),
-        RouteMethod::get("/v1/sizes/tables", table_sizes::list)
+        RouteMethod::get("/v1/sizes/tables", Reader, table_sizes::list)
             .summary("tableSizes", "Size of each table in one batch, in the formats naive and compact")
             .query::<table_sizes::TableSizesQuery>()
             .returns::<table_sizes::TableSizes>(),
-        RouteMethod::get("/v1/time-range", time_range::resolve)
+        RouteMethod::get("/v1/time-range", Reader, time_range::resolve)
             .summary("timeRange", "The times that `since` and `until` stand for")
             .query::<time_range::TimeRangeQuery>()
             .returns::<time_range::TimeRange>(),
-        RouteMethod::get("/v1/batches", batches::list)
+        RouteMethod::get("/v1/batches", Reader, batches::list)
             .summary("batches", "Sizes of the stored batches")
             .details("Size records that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
             .query::<batches::BatchesQuery>()
             .returns::<Batches>(),
-        RouteMethod::get("/v1/batches/{revision}", batches::get_batch)
+        RouteMethod::get("/v1/batches/{revision}", Reader, batches::get_batch)
             .summary("batch", "One stored batch")
             .query::<batches::BatchParameters>()
-            .response(200, reference("responses", "Batch")),
-        RouteMethod::get("/v1/tables", tables::list)
+            .response(200, Body::shared("responses", "Batch")),
+        RouteMethod::get("/v1/tables", Reader, tables::list)
             .summary("tables", "Leaseholder of each partition, as a number")
             .query::<tables::ListParameters>()
             .returns::<Tables>(),
-        RouteMethod::get("/v1/hot", load::list_hot_tables)
+        RouteMethod::get("/v1/hot", Reader, load::list_hot_tables)
             .summary("hot", "Load of the nodes, and the tables and keys with the highest load")
             .query::<load::HotTablesParameters>()
             .returns::<HotTables>(),
-        RouteMethod::get("/v1/hot/{kind}/{object}", load::get_hot_table)
+        RouteMethod::get("/v1/hot/{kind}/{object}", Reader, load::get_hot_table)
             .summary("hotTable", "Load of a table or distribution zone, and where to split it")
             .query::<load::HotTableParameters>()
             .returns::<HotTableDetails>(),
-        RouteMethod::get("/v1/leases", leases::list)
+        RouteMethod::get("/v1/leases", Reader, leases::list)
             .summary("leases", "All leases, in pages")
             .query::<leases::LeasesQuery>()
             .returns::<Leases>(),
-        RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", leases::get_lease)
+        RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", Reader, leases::get_lease)
             .summary("lease", "Lease of a partition")
             .query::<leases::LeaseParameters>()
             .returns::<LeaseDetails>(),
-        RouteMethod::get("/v1/primary/{kind}/{object}/{partition}", leases::get_primary)
+        RouteMethod::get("/v1/primary/{kind}/{object}/{partition}", Reader, leases::get_primary)
             .summary("primary", "Primary of a partition")
             .details(
                 "The lease that is valid at a time on every clock of the cluster. The response is 404 if there is none, or if it is \
@@ -236,7 +217,7 @@ fn reading() -> Vec<RouteMethod> {
             )
             .query::<leases::PrimaryParameters>()
             .returns::<PrimaryLease>(),
-        RouteMethod::get("/v1/route/{kind}/{object}/{partition}", leases::get_route)
+        RouteMethod::get("/v1/route/{kind}/{object}/{partition}", Reader, leases::get_route)
             .summary("route", "Node to send the requests of a partition to")
             .details(
                 "Unlike `/v1/primary` it also answers during a handover, but promises nothing: the node decides whether \
@@ -246,30 +227,30 @@ fn reading() -> Vec<RouteMethod> {
     ]
 }
 
-fn changing() -> Vec<RouteMethod> {
+fn changing() -> Vec<RouteMethod<App>> {
     let release_path = "/v1/leases/{kind}/{object}/{partition}/stop";
     let node = |command| move |app, node| operations::change_node(command, app, node);
     vec![
-        RouteMethod::new("post", "/v1/operations", post(operations::run_operation))
+        RouteMethod::post("/v1/operations", Admin, operations::run_operation)
             .summary("operate", "Run an operation, such as a fault or a restart")
-            .request(reference("requestBodies", "Operation"))
+            .request(Body::shared("requestBodies", "Operation"))
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("post", "/v1/init", post(operations::refuse_init))
+        RouteMethod::post("/v1/init", Admin, operations::refuse_init)
             .summary("init", "Create the cluster")
             .details("Use this when a driver is waiting on a store that has no cluster. Once the cluster exists, \
              the response is 409.")
             .body::<InitRequest>()
             .json::<Initialized>(201, "Cluster created")
-            .response(409, reference("responses", "Problem")),
-        RouteMethod::new("post", "/v1/tables", post(operations::create_tables))
+            .response(409, Body::shared("responses", "Problem")),
+        RouteMethod::post("/v1/tables", Admin, operations::create_tables)
             .summary("createTables", "Create tables")
             .details("The tables get the next free ids. A cluster has at most 16,777,216 partitions.")
             .body::<operations::NewTables>()
             .json::<CreatedTables>(201, "Tables created"),
-        RouteMethod::new("delete", "/v1/tables/{id}", delete(operations::drop_table))
+        RouteMethod::delete("/v1/tables/{id}", Admin, operations::drop_table)
             .summary("dropTable", "Drop a table")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("post", release_path, post(operations::release_lease))
+        RouteMethod::post(release_path, Admin, operations::release_lease)
             .summary("giveUp", "Release a lease")
             .details(
                 "The holder requests that its lease is not renewed. It serves until the expiration. Then the \
@@ -277,95 +258,53 @@ fn changing() -> Vec<RouteMethod> {
             )
             .body::<operations::ReleaseLease>()
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("post", "/v1/nodes/{node}/drain", post(node(NodeCommand::Drain)))
+        RouteMethod::post("/v1/nodes/{node}/drain", Admin, node(NodeCommand::Drain))
             .summary("drainNode", "Move the leases of a node to other nodes")
             .details("The node keeps its replicas, and the leases that no other node can take. `/v1/nodes` shows the progress.")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("post", "/v1/nodes/{node}/resume", post(node(NodeCommand::Resume)))
+        RouteMethod::post("/v1/nodes/{node}/resume", Admin, node(NodeCommand::Resume))
             .summary("resumeNode", "End the drain of a node")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("put", "/v1/nodes/{node}", put(node(NodeCommand::Add)))
+        RouteMethod::put("/v1/nodes/{node}", Admin, node(NodeCommand::Add))
             .summary("addNode", "Add a node")
             .details("A simulated node starts at once. A node process gets replicas when it connects.")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
+        RouteMethod::delete("/v1/nodes/{node}", Admin, node(NodeCommand::Remove))
             .summary("removeNode", "Remove a node")
             .details("Its replicas and leases move to other nodes first. The response is 409 if the node is up \
              and no other node can take leases.")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
+        RouteMethod::post("/v1/snapshot", Admin, operations::request_snapshot)
             .summary("snapshot", "Store a full snapshot at the next tick")
             .json::<Accepted>(202, IN_PROGRESS),
-        RouteMethod::new("patch", "/v1/store", patch(operations::update_store_settings))
+        RouteMethod::patch("/v1/store", Admin, operations::update_store_settings)
             .summary("storeAs", "Change the store settings from the next tick on")
             .body::<operations::StoreSettingsPatch>()
             .json::<Accepted>(202, IN_PROGRESS),
     ]
 }
 
-fn between_processes() -> Vec<RouteMethod> {
+fn between_processes() -> Vec<RouteMethod<App>> {
     vec![
-        RouteMethod::get(CONNECT_PATH, connect::connect)
+        RouteMethod::get(CONNECT_PATH, Node, connect::connect)
             .summary("connectProcess", "Connect a node to a driver")
-.details(
+            .details(
                 "`leasehold node` uses this route to connect to `leasehold driver`. Send `Connection: Upgrade` and \
                  `Upgrade: leasehold-exchange`. The connection becomes a stream of exchange packets in both \
-                 directions.").response(101, json!({"description": "Connected"})),
+                 directions.",
+            )
+            .response(101, Body::new(Some("Connected"), &[], None)),
     ]
 }
 
-/// Adds authorization, limits for bodies, memory and time, and metrics to all routes.
-pub(crate) fn with_layers(
-    routes: Router,
-    access: Arc<Access>,
-    memory: MemoryBudget,
-    metrics: RequestMetrics,
-) -> Router {
-    routes
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .layer(RequestBodyTimeoutLayer::new(BODY_TIMEOUT))
-        .layer(from_fn_with_state(memory, memory::account_response))
-        .layer(from_fn_with_state(access, auth::check))
-        .layer(from_fn_with_state(metrics, measure_request))
-}
-
 async fn open_api() -> impl IntoResponse {
+    // All responses share this text, so they need no memory of their own.
+    static TEXT: LazyLock<String> = LazyLock::new(|| route::describe(route_methods()).to_json());
     let content_type = [(CONTENT_TYPE, "application/json")];
-    (Extension(Accounted), content_type, OPEN_API.as_str())
+    (Extension(Accounted), content_type, TEXT.as_str())
 }
 
 async fn not_found(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(200).collect();
     ApiError::not_found(format!("no route {path}: see /openapi.json"))
-}
-
-pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
-    let detail = format!("no method {method} for {}: see /openapi.json", uri.path());
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, detail)
-}
-
-/// Middleware that responds with 503 if a handler takes longer than `REQUEST_TIMEOUT`, and records
-/// the status and the duration of each request in the metrics.
-#[allow(clippy::disallowed_methods, reason = "measures real time")]
-async fn measure_request(
-    State(metrics): State<RequestMetrics>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let is_command = !request.method().is_safe();
-    let start = Instant::now();
-    let response = match timeout(REQUEST_TIMEOUT, next.run(request)).await {
-        Ok(response) => response,
-        Err(_) => {
-            let mut detail = format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs());
-            if is_command {
-                detail = AdminError::outcome_unknown(&detail).to_string();
-            }
-            ApiError::unavailable(detail).into_response()
-        }
-    };
-    let route = route.as_ref().map_or("none", MatchedPath::as_str);
-    metrics.record(route, response.status(), start.elapsed());
-    response
 }

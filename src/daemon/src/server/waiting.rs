@@ -6,10 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
 use leasehold_metadata::records::execute_request;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::start::{self, InitRequest, Initialized, StartError, find_cluster};
@@ -27,9 +25,11 @@ use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
 use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json};
+use crate::server::layers::with_layers;
 use crate::server::memory::MemoryBudget;
 use crate::server::probes::Probe;
-use crate::server::routes::with_layers;
+use crate::server::roles::AccessRole::{Admin, Anonymous};
+use crate::server::route::{self, RouteMethod};
 use crate::store_client::OpenStore;
 
 /// Time between two attempts to read the cluster record.
@@ -79,30 +79,24 @@ pub async fn serve_until_initialized(
     };
     let unavailable =
         |State(waiting): State<Waiting>| async move { ApiError::unavailable(waiting.reason()) };
-    let routes = Router::new()
-        .route(
-            "/livez",
-            get(|probe: Probe| async move { probe.respond(&[]) }),
-        )
-        .route(
-            "/readyz",
-            get(|State(waiting): State<Waiting>, probe: Probe| async move {
-                probe.respond(&[("cluster", Some(waiting.reason()))])
-            }),
-        )
-        .route(
-            "/healthz",
-            get(
-                |State(waiting): State<Waiting>| async move { Health::new(Some(waiting.reason())) },
-            ),
-        )
-        .route("/v1/init", post(initialize))
-        .route("/", get(unavailable))
-        .fallback(unavailable)
-        .with_state(state.clone());
+    let live = |probe: Probe| async move { probe.respond(&[]) };
+    let ready = |State(waiting): State<Waiting>, probe: Probe| async move {
+        probe.respond(&[("cluster", Some(waiting.reason()))])
+    };
+    let health =
+        |State(waiting): State<Waiting>| async move { Health::new(Some(waiting.reason())) };
+    let (routes, roles) = route::assemble(vec![
+        RouteMethod::get("/", Anonymous, unavailable),
+        RouteMethod::get("/healthz", Anonymous, health),
+        RouteMethod::get("/livez", Anonymous, live),
+        RouteMethod::get("/readyz", Anonymous, ready),
+        RouteMethod::post("/v1/init", Admin, initialize),
+    ]);
+    let routes = routes.fallback(unavailable).with_state(state.clone());
     let tls = access.tls.clone();
     let router = with_layers(
         routes,
+        roles,
         Arc::new(access),
         MemoryBudget::default(),
         RequestMetrics::default(),
