@@ -9,6 +9,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use leasehold_format::duration;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::dates::parse_date;
 
@@ -89,7 +91,8 @@ pub fn plausible_time(unix_millis: u64) -> Option<ClusterTime> {
 }
 
 /// A cluster time, as commands and the HTTP API take it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
+#[schemars(inline, with = "String")]
 pub enum PastTime {
     /// This long before the newest stored time.
     Ago(Duration),
@@ -147,6 +150,19 @@ impl fmt::Display for PastTime {
             Self::Ago(duration) => write!(f, "{}ms", duration.millis()),
             Self::At(time) => rfc3339(*time).fmt(f),
         }
+    }
+}
+
+impl Serialize for PastTime {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for PastTime {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(from)?;
+        text.parse().map_err(de::Error::custom)
     }
 }
 

@@ -19,8 +19,8 @@ use leasehold_metadata::start::{InitRequest, Initialized};
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
     LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
-    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
-    table_sizes, tables, time_range,
+    TimelineResponse, backup, batches, connect, leases, load, operations, outages, query, sizes,
+    status, table_sizes, tables, time_range,
 };
 use crate::server::app::App;
 use crate::server::extract::ApiError;
@@ -168,7 +168,7 @@ fn reading() -> Vec<RouteMethod<App>> {
             .summary("backup", "Backup of all keys at one revision")
             .details("docs/FORMATS.md describes the file. An interrupted backup lacks its end marker.")
             .media("Success", &["application/octet-stream"]),
-        RouteMethod::get("/v1/sizes", Reader, sizes::report)
+        RouteMethod::get("/v1/sizes", Reader, query::respond::<sizes::SizesQuery>)
             .summary("sizes", "Sizes of the stored batches over time, in buckets")
             .query::<sizes::SizesQuery>()
             .returns::<SizeReport>(),
@@ -180,7 +180,7 @@ fn reading() -> Vec<RouteMethod<App>> {
             .summary("timeRange", "The times that `since` and `until` stand for")
             .query::<time_range::TimeRangeQuery>()
             .returns::<time_range::TimeRange>(),
-        RouteMethod::get("/v1/batches", Reader, batches::list)
+        RouteMethod::get("/v1/batches", Reader, query::respond::<batches::BatchesQuery>)
             .summary("batches", "Sizes of the stored batches")
             .details("Size records that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
             .query::<batches::BatchesQuery>()

@@ -18,7 +18,8 @@ use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::query::{StoreQuery, resolve_time_range};
+use crate::server::api::query::StoreQuery;
+use crate::server::api::time_range::resolve_time_range;
 use crate::server::api::{Batches, Formats, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
@@ -53,12 +54,8 @@ pub struct BatchesQuery {
     pub last: Option<NonZeroUsize>,
     /// Only size records written at this time or later. Without `last`, the response has the
     /// oldest 10,000 of them. The time has the same forms as in `/v1/sizes`.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub since: Option<PastTime>,
     /// Only size records written before this time.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub until: Option<PastTime>,
 }
 
@@ -69,6 +66,8 @@ impl StoreQuery for BatchesQuery {
         "/v1/batches".to_owned()
     }
 
+    /// With `since` but no `last`, the size records are the oldest ones from that time on.
+    /// Otherwise they are the newest ones.
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
         let (since, until) = resolve_time_range(store, self.since, self.until)?;
         let (rows, next) = if let (Some(since), None) = (since, self.last) {
@@ -87,19 +86,6 @@ impl StoreQuery for BatchesQuery {
             next: next.map(ClusterTime::millis),
         })
     }
-}
-
-/// `GET /v1/batches`: returns size records. With `since` but no `last`, these are the oldest ones
-/// from that time on. Otherwise they are the newest ones.
-pub(crate) async fn list(
-    State(app): State<App>,
-    Query(query): Query<BatchesQuery>,
-) -> Result<Response, ApiError> {
-    app.respond_json(move |view| {
-        let _pin = view.history_pins().pin(&**view.store())?;
-        query.answer(&**view.store())
-    })
-    .await
 }
 
 /// `GET /v1/formats`

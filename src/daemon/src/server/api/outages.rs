@@ -14,7 +14,8 @@ use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::query::{StoreQuery, resolve_time_range};
+use crate::server::api::query::StoreQuery;
+use crate::server::api::time_range::resolve_time_range;
 use crate::server::api::{OutageDetails, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};
@@ -25,12 +26,8 @@ use crate::server::extract::{ApiError, NoParameters, Path, Query};
 pub struct OutagesQuery {
     /// Only outages that lasted at this time or later.
     /// The time has the same forms as in `/v1/sizes`.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub since: Option<PastTime>,
     /// Only outages that began before this time.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub until: Option<PastTime>,
     /// Only outages of leases of this node.
     pub node: Option<String>,

@@ -3,8 +3,6 @@
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
-use axum::extract::State;
-use axum::response::Response;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::SettingError;
@@ -16,10 +14,9 @@ use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::optional_text;
-use crate::server::api::query::{StoreQuery, resolve_time_range};
-use crate::server::app::App;
-use crate::server::extract::{ApiError, Query};
+use crate::server::api::query::StoreQuery;
+use crate::server::api::time_range::resolve_time_range;
+use crate::server::extract::ApiError;
 
 const DEFAULT_BUCKETS: u64 = 100;
 
@@ -32,12 +29,8 @@ pub const MAX_LARGEST: usize = 10_000;
 pub struct SizesQuery {
     /// Only batches written at this time or later: a duration before the newest batch such as
     /// `1h`, a time in UTC such as `2026-03-20T09:46`, or Unix milliseconds.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub since: Option<PastTime>,
     /// Only batches written before this time, which is given like `since`.
-    #[serde(default, with = "optional_text")]
-    #[schemars(with = "Option<String>")]
     pub until: Option<PastTime>,
     /// Width of a bucket, at least a second: a duration such as `10m`, or milliseconds. At most
     /// 60,000 buckets may have batches.
@@ -118,16 +111,4 @@ pub fn parse_width(text: &str) -> Result<Duration, SettingError> {
     } else {
         Ok(width)
     }
-}
-
-/// `GET /v1/sizes`
-pub(crate) async fn report(
-    State(app): State<App>,
-    Query(query): Query<SizesQuery>,
-) -> Result<Response, ApiError> {
-    app.respond_json(move |view| {
-        let _pin = view.history_pins().pin(&**view.store())?;
-        query.answer(&**view.store())
-    })
-    .await
 }

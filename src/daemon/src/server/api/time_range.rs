@@ -1,15 +1,15 @@
-//! `GET /v1/time-range`: which times `since` and `until` stand for. The dashboard asks this, so
-//! that it reads the times in its address as the commands do.
+//! Which times the parameters `since` and `until` of any route stand for. `GET /v1/time-range`
+//! tells the dashboard, so that it reads the times in its address as the commands do.
 
 use axum::extract::State;
 use axum::response::Response;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::records::sizes::{self, ReportError, SizeReport, SizeRequest};
+use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::optional_text;
-use crate::server::api::query::{newest_time, resolve_time_range};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 
@@ -17,12 +17,8 @@ use crate::server::extract::{ApiError, Query};
 #[serde(deny_unknown_fields)]
 pub(crate) struct TimeRangeQuery {
     /// Start of the range. The time has the same forms as in `/v1/sizes`.
-    #[serde(default, deserialize_with = "optional_text::deserialize")]
-    #[schemars(with = "Option<String>")]
     since: Option<PastTime>,
     /// End of the range, which is given like `since`.
-    #[serde(default, deserialize_with = "optional_text::deserialize")]
-    #[schemars(with = "Option<String>")]
     until: Option<PastTime>,
 }
 
@@ -57,4 +53,34 @@ pub(crate) async fn resolve(
         })
     })
     .await
+}
+
+/// The absolute times of the parameters `since` and `until`. Reads the store only if one of them is
+/// a duration.
+pub(super) fn resolve_time_range(
+    store: &dyn Metastorage,
+    since: Option<PastTime>,
+    until: Option<PastTime>,
+) -> Result<(Option<ClusterTime>, Option<ClusterTime>), ApiError> {
+    let is_relative = |time| matches!(time, Some(PastTime::Ago(_)));
+    let newest = if is_relative(since) || is_relative(until) {
+        newest_time(store)?
+    } else {
+        ClusterTime::ZERO
+    };
+    let since = since.map(|time| time.resolve(newest));
+    let until = until.map(|time| time.resolve(newest));
+    if until.is_some() && since > until {
+        return Err(ApiError::bad_request("`since` must not be after `until`"));
+    }
+    Ok((since, until))
+}
+
+/// Time of the newest batch, or the Unix epoch if there is none.
+fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
+    if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
+        return Ok(row.time);
+    }
+    let merged = SizeReport::read(store, SizeRequest::between(ClusterTime::ZERO, None))?;
+    Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }
