@@ -32,6 +32,7 @@ use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminError, CommandId};
 use leasehold_metadata::catalog::members::{MemberState, MemberStates};
 use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::config::ClusterConfig;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::Started;
@@ -52,8 +53,8 @@ const DRIVER_INDEX: usize = 0;
 pub struct DriverRuntime {
     driver: Driver,
     settings: Arc<ProcessSettings>,
-    /// Maximum number of bytes that wait to be sent on one connection.
-    queue_bytes: u64,
+    /// The configuration at the start. Settings that the cluster shares may have changed since.
+    config: ClusterConfig,
     /// The catalog (the cluster's tables, nodes and settings) as it was last reported.
     /// `show_catalog` compares it with the driver's catalog to find the changes.
     catalog: Arc<Catalog>,
@@ -87,16 +88,15 @@ struct Connection {
 }
 
 impl DriverRuntime {
-    /// Starts a driver. At most `queue_bytes` wait to be sent to each node.
-    pub fn start(driver: Driver, settings: ProcessSettings, queue_bytes: u64) -> Self {
+    fn start(driver: Driver, config: ClusterConfig) -> Self {
         let now = driver_time();
         let mut process = Self {
             catalog: driver.catalog().clone(),
             driver,
             is_slice_due: false,
-            next_tick_at: now + settings.cluster.timings.tick,
-            settings: Arc::new(settings),
-            queue_bytes,
+            next_tick_at: now + config.timings.tick,
+            settings: Arc::default(),
+            config,
             connections: BTreeMap::new(),
             timers: BTreeSet::new(),
             started_at: now,
@@ -130,8 +130,7 @@ impl DriverRuntime {
         };
         let mut driver = Driver::new(started.catalog.clone(), config);
         driver.set_new_cluster(is_new_cluster);
-        let settings = ProcessSettings::of_config(&started.config);
-        let runtime = Self::start(driver, settings, exchange.queue_bytes);
+        let runtime = Self::start(driver, started.config.clone());
         let update = started.leases.to_update();
         Recovered::new(runtime, started, update)
     }
@@ -211,7 +210,9 @@ impl DriverRuntime {
         };
         let has_room = connection
             .socket
-            .fill(self.queue_bytes, || self.driver.poll_transmit(clocks, id));
+            .fill(self.config.exchange.queue_bytes, || {
+                self.driver.poll_transmit(clocks, id)
+            });
         if self.driver.must_close(clocks, id) {
             return self.close(id);
         }
@@ -260,7 +261,7 @@ impl DriverRuntime {
             self.emit(DaemonEvent::Catalog(change));
         }
         warn_of_changed_zones(old.members(), self.catalog.members());
-        self.settings = Arc::new(self.settings.with_catalog(&self.catalog));
+        self.settings = Arc::new(ProcessSettings::of_driver(&self.config, &self.catalog));
     }
 
     /// The error for the status if no partition is served because the driver must wait for earlier

@@ -1,9 +1,13 @@
 //! The settings that the HTTP server uses, and shows at `GET /v1/scenario`. The state machine
 //! provides them, and the view holds the current ones.
 
+use std::collections::BTreeMap;
+
+use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::settings::ClusterSettings;
-use leasehold_metadata::config::ClusterConfig;
+use leasehold_metadata::config::{ClusterConfig, ClusterShape};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The settings of a running process.
@@ -23,44 +27,45 @@ pub struct ProcessSettings {
 }
 
 impl ProcessSettings {
-    /// The settings of a driver with this configuration.
-    pub fn of_config(config: &ClusterConfig) -> Self {
+    /// The settings of a driver that was started with `config`. The cluster's settings, its nodes
+    /// and its number of replicas are the present ones of the `catalog`.
+    pub(crate) fn of_driver(config: &ClusterConfig, catalog: &Catalog) -> Self {
+        let cluster = *catalog.settings();
+        let node_names = catalog.members().names();
+        let replicas = catalog.record().replicas;
+        let document = DriverDocument {
+            config: ClusterConfig {
+                model: cluster.model,
+                timings: cluster.timings,
+                failures: cluster.failures,
+                store: cluster.store,
+                balance: cluster.balance,
+                cluster: ClusterShape {
+                    nodes: replicas.max(node_names.len() as u32),
+                    replicas,
+                    ..config.cluster
+                },
+                node_names,
+                availability_zones: BTreeMap::new(),
+                ..config.clone()
+            },
+            availability_zones: catalog.members().availability_zones(),
+        };
         Self {
-            cluster: config.cluster_settings(),
+            cluster,
             seed: config.seed,
             default_partitions: config.cluster.partitions,
             sample_every: 1,
-            document: json!(config),
+            document: json!(document),
         }
     }
+}
 
-    /// Returns a copy of these settings that is updated from the stored cluster: it has the
-    /// catalog's cluster settings, and its `document` also has the catalog's nodes, availability
-    /// zones and number of replicas.
-    pub(crate) fn with_catalog(&self, catalog: &Catalog) -> Self {
-        let mut settings = self.clone();
-        settings.cluster = *catalog.settings();
-        let Value::Object(document) = &mut settings.document else {
-            return settings;
-        };
-        if let Value::Object(sections) = json!(settings.cluster) {
-            document.extend(sections);
-        }
-        let names = catalog.members().names();
-        if names.is_empty() {
-            document.remove("node_names");
-        } else {
-            document.insert("node_names".to_owned(), json!(names));
-        }
-        document.insert(
-            "availability_zones".to_owned(),
-            json!(catalog.members().availability_zones()),
-        );
-        if let Some(Value::Object(size)) = document.get_mut("cluster") {
-            let nodes = names.len().max(catalog.record().replicas as usize);
-            size.insert("nodes".to_owned(), nodes.into());
-            size.insert("replicas".to_owned(), catalog.record().replicas.into());
-        }
-        settings
-    }
+/// `GET /v1/scenario` of a driver. Unlike a file of settings, it has the availability zones even if
+/// there are none.
+#[derive(Serialize)]
+struct DriverDocument {
+    #[serde(flatten)]
+    config: ClusterConfig,
+    availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>>,
 }

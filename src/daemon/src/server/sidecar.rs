@@ -14,7 +14,6 @@ use leasehold_format::model::lease::{Lease, LeaseId};
 use leasehold_format::model::time::DurationExt;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio_stream::StreamExt;
 
@@ -44,6 +43,13 @@ impl From<LeaseId> for LeaseToken {
             token: lease.start.packed().to_string(),
         }
     }
+}
+
+/// The data of an event in the stream.
+#[derive(Serialize)]
+struct EventData {
+    event: &'static str,
+    leases: Vec<LeaseToken>,
 }
 
 /// The right to serve a partition for some time.
@@ -106,12 +112,11 @@ pub(crate) async fn events(
             LeaseEvent::Ended(leases) => ("ended", leases),
             LeaseEvent::Preparing(_) => return None,
         };
-        let leases: Vec<_> = leases.into_iter().map(LeaseToken::from).collect();
-        Some(
-            Event::default()
-                .event(name)
-                .json_data(json!({"event": name, "leases": leases})),
-        )
+        let data = EventData {
+            event: name,
+            leases: leases.into_iter().map(LeaseToken::from).collect(),
+        };
+        Some(Event::default().event(name).json_data(data))
     });
     Ok((
         slot.release(),
