@@ -94,7 +94,6 @@ impl DriverArgs {
         let mut context = self.service.prepare(REAL_TIME, live, || {
             check_new_cluster(&given, Surroundings::REAL)
         })?;
-        context.access.allow_nodes = true;
         let owner_files = self.close_to_strangers(&mut context);
         let print_owner_files = || {
             if let Some(files) = &owner_files {

@@ -145,7 +145,7 @@ impl ServiceArgs {
             data: self.directory().map(|data| data.display().to_string()),
             speed: speed.to_string(),
             seed: settings.seed,
-            faults_allowed: context.access.allow_faults && !context.access.allow_nodes,
+            faults_allowed: context.access.allow_faults && !settings.is_real_driver,
             ..Status::default()
         };
         status.set_store_settings(&settings.cluster.store);

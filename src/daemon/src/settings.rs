@@ -13,13 +13,16 @@ use serde_json::{Value, json};
 /// The settings of a running process.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessSettings {
+    /// The process is `leasehold driver`: its nodes are processes that connect to it, and it has
+    /// no faults to inject.
+    pub is_real_driver: bool,
     /// The settings that all drivers of the cluster follow.
     pub cluster: ClusterSettings,
     /// The seed of the cluster. Injected faults of the store use it too.
     pub seed: u64,
     /// Number of partitions of a new table, if the request gives none.
     pub default_partitions: u32,
-    /// Simulated nodes sample the key of one in this many requests.
+    /// Simulated nodes sample the key of one in this many requests. 1 for node processes.
     pub sample_every: u64,
     /// All settings of the process, also those that the daemon does not use, as `GET /v1/scenario`
     /// returns them.
@@ -52,6 +55,7 @@ impl ProcessSettings {
             availability_zones: catalog.members().availability_zones(),
         };
         Self {
+            is_real_driver: true,
             cluster,
             seed: config.seed,
             default_partitions: config.cluster.partitions,

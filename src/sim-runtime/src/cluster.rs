@@ -57,6 +57,7 @@ const MAX_NAMED_OPERATIONS: usize = 4;
 /// The settings of a process that runs with this scenario.
 pub fn process_settings(scenario: &Scenario) -> ProcessSettings {
     ProcessSettings {
+        is_real_driver: false,
         cluster: scenario.cluster_settings(),
         seed: scenario.seed,
         default_partitions: scenario.cluster.partitions,

@@ -57,8 +57,6 @@ pub struct Access {
     /// The process is part of a real cluster, so it is closed to other users even without
     /// credentials.
     pub is_real: bool,
-    /// Node processes may connect.
-    pub allow_nodes: bool,
     /// The id in the instance file of this process. A request that names another id is refused.
     pub instance_id: Option<String>,
 }

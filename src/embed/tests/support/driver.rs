@@ -51,10 +51,7 @@ pub async fn start() -> Result<String, Box<dyn std::error::Error>> {
         view,
         commands: Some(queue),
         parse_operation: |_| unreachable!("no example injects a fault"),
-        access: Access {
-            allow_nodes: true,
-            ..Access::default()
-        },
+        access: Access::default(),
     };
     std::thread::spawn(move || {
         let result = event_loop.run(&commands);

@@ -27,7 +27,7 @@ pub(crate) async fn connect(
     Query(NoParameters {}): Query<NoParameters>,
     mut request: Request,
 ) -> Result<Response, ApiError> {
-    let Some(commands) = app.commands.filter(|_| app.access.allow_nodes) else {
+    let Some(commands) = app.commands.filter(|_| app.view.settings().is_real_driver) else {
         return Err(ApiError::conflict(
             "the nodes of `leasehold run` are simulated: connect node processes to `leasehold driver`",
         ));

@@ -75,10 +75,9 @@ pub(crate) async fn list_hot_tables(
     State(app): State<App>,
     Query(parameters): Query<HotTablesParameters>,
 ) -> Result<Response, ApiError> {
-    let has_node_processes = app.access.allow_nodes;
     app.respond_json(move |view| {
         let top = parameters.top.map_or(DEFAULT_TABLES, NonZeroUsize::get);
-        let costs = RecentCosts::collect(view, has_node_processes);
+        let costs = RecentCosts::collect(view);
         let mut tables: Vec<_> = costs.tables().map(|table| (sum(table), table)).collect();
         tables.sort_by_key(|(cost, _)| Reverse(*cost));
         tables.truncate(top.min(MAX_TABLES));
@@ -112,9 +111,8 @@ pub(crate) async fn get_hot_table(
     IdPath(object): IdPath<ObjectId>,
     Query(parameters): Query<HotTableParameters>,
 ) -> Result<Response, ApiError> {
-    let has_node_processes = app.access.allow_nodes;
     app.respond_json(move |view| {
-        let costs = RecentCosts::collect(view, has_node_processes);
+        let costs = RecentCosts::collect(view);
         let is_object = |(group, _): &(GroupId, u64)| ObjectId::from(*group) == object;
         let groups = costs
             .tables()
@@ -216,7 +214,8 @@ struct RecentCosts {
 }
 
 impl RecentCosts {
-    fn collect(view: &View, has_node_processes: bool) -> Self {
+    fn collect(view: &View) -> Self {
+        let settings = view.settings();
         let loads = view.loads_with_requests();
         let status = view.status();
         let snapshots: Vec<_> = recent_loads(&loads, &status)
@@ -239,7 +238,9 @@ impl RecentCosts {
         let batch = view.leases().map(|update| update.batch.clone());
         Self {
             time: status.cluster_time(),
-            next_report_in: has_node_processes.then(|| next_report_in(status.cluster_time())),
+            next_report_in: settings
+                .is_real_driver
+                .then(|| next_report_in(status.cluster_time())),
             average: average_cost(&loads, &status),
             nodes: node_costs(&loads, status),
             newest_window: newest_window(&loads),
@@ -247,12 +248,7 @@ impl RecentCosts {
             groups,
             snapshots,
             batch: batch.unwrap_or_default(),
-            // The setting applies only to simulated nodes.
-            sample_every: if has_node_processes {
-                1
-            } else {
-                view.settings().sample_every
-            },
+            sample_every: settings.sample_every,
         }
     }
 
