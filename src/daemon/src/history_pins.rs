@@ -3,9 +3,10 @@
 //! A long read, such as a backup, takes a [`HistoryPin`]. While the pin exists, the store client
 //! lowers each compaction request of a driver to the pinned revision.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
+use parking_lot::Mutex;
 
 /// The revisions that must stay readable, one for each reader. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,7 @@ impl HistoryPins {
     /// If the store can't be read.
     pub fn pin(&self, store: &dyn Metastorage) -> Result<HistoryPin, StoreError> {
         let revision = store.revision()?;
-        self.lock().push(revision);
+        self.revisions.lock().push(revision);
         Ok(HistoryPin {
             pins: self.clone(),
             revision,
@@ -31,13 +32,7 @@ impl HistoryPins {
     /// The oldest pinned revision. The history may be compacted up to it, because a compaction
     /// leaves its own revision readable.
     pub fn oldest(&self) -> Option<Revision> {
-        self.lock().iter().copied().min()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Revision>> {
-        self.revisions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.revisions.lock().iter().copied().min()
     }
 }
 
@@ -51,7 +46,7 @@ pub struct HistoryPin {
 
 impl Drop for HistoryPin {
     fn drop(&mut self) {
-        let mut revisions = self.pins.lock();
+        let mut revisions = self.pins.revisions.lock();
         if let Some(index) = revisions.iter().position(|pinned| *pinned == self.revision) {
             revisions.swap_remove(index);
         }

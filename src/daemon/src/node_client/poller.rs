@@ -5,7 +5,7 @@
 //! its costs go to the driver, which can move leases to balance the load.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -18,6 +18,7 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_sketch::encoding::{Decoder, Encoding};
 use leasehold_sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 use leasehold_stores::retry::Backoff;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
@@ -187,7 +188,7 @@ impl PollerContext {
         let window = report.window;
         let cost = report.total();
         debug!(%node, window, cost, "load");
-        if self.errors().remove(node).is_some() {
+        if self.errors.lock().remove(node).is_some() {
             info!(%node, "the load of a node is available again");
         }
         let view = &self.directory.view;
@@ -219,14 +220,10 @@ impl PollerContext {
         if is_normal {
             return debug!(%node, "no load of the last window: {error}");
         }
-        let previous = self.errors().insert(node.clone(), error.clone());
+        let previous = self.errors.lock().insert(node.clone(), error.clone());
         if previous.as_ref() != Some(&error) {
             warn!(%node, "the load of a node is not available: {error}");
         }
-    }
-
-    fn errors(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,11 +2,12 @@
 //! queue, [`App`] holds the limits on threads, memory and streams that keep many clients from
 //! overloading the process.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -149,7 +150,7 @@ impl App {
         });
         task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "request handler panicked");
-            Err(ApiError::internal("internal error: see the server's log"))
+            Err(ApiError::panicked())
         })
     }
 }
@@ -194,7 +195,7 @@ impl FormatSizes {
             None => Default::default(),
         };
         // Concurrent callers wait for the first one and get its result.
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some(last) = last.as_ref()
             && last.revision == revision
         {

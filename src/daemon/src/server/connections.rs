@@ -11,7 +11,7 @@ use std::future::pending;
 use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -25,6 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use leasehold_embed::BoxFuture;
 use leasehold_embed::tls::Tls;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -233,17 +234,11 @@ impl ConnectionSlots {
         Arc::new(Self { limit, connections })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Connections> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a slot for a new connection. The connection must close when the returned future
     /// completes.
     fn take(self: &Arc<Self>, peer: IpAddr) -> (ConnectionSlot, impl Future<Output = ()> + use<>) {
         let (close, closed) = oneshot::channel();
-        let mut connections = self.lock();
+        let mut connections = self.connections.lock();
         if connections.open.len() >= self.limit {
             connections.close_one();
         }
@@ -267,7 +262,7 @@ impl ConnectionSlots {
 
     /// Closes the connection that a new one would replace. False if there is none.
     fn close_one(&self) -> bool {
-        self.lock().close_one()
+        self.connections.lock().close_one()
     }
 }
 
@@ -303,7 +298,7 @@ pub(crate) struct ConnectionSlot {
 
 impl ConnectionSlot {
     fn on_request(&self) {
-        let mut connections = self.slots.lock();
+        let mut connections = self.slots.connections.lock();
         let sequence = connections.next_sequence();
         if let Some(connection) = connections.open.get_mut(&self.id) {
             connection.last_request = sequence;
@@ -311,7 +306,7 @@ impl ConnectionSlot {
     }
 
     fn free(&self) {
-        self.slots.lock().open.remove(&self.id);
+        self.slots.connections.lock().open.remove(&self.id);
     }
 
     /// Gives up the slot before a long response, such as an event stream, so that no new connection

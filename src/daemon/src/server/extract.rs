@@ -63,6 +63,11 @@ impl ApiError {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
     }
 
+    /// 500: the work for the request has panicked.
+    pub(crate) fn panicked() -> Self {
+        Self::internal("internal error: see the server's log")
+    }
+
     /// 503: a later attempt may succeed.
     pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)

@@ -23,7 +23,7 @@ mod openapi;
 mod origin;
 mod peer_user;
 mod probes;
-pub(crate) mod roles;
+mod roles;
 mod route;
 mod routes;
 mod sidecar;

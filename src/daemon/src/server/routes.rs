@@ -58,7 +58,7 @@ async fn sync_store(
     response: Response,
 ) -> Result<Response, ApiError> {
     let synced = tokio::task::spawn_blocking(move || view.sync_store()).await;
-    synced.map_err(|_| ApiError::internal("internal error: see the server's log"))??;
+    synced.map_err(|_| ApiError::panicked())??;
     Ok(response)
 }
 

@@ -148,7 +148,7 @@ async fn initialize(
     } = state.store;
     let initialize = move || start::initialize(&*store, is_shared, &request, &SystemEnvironment);
     let result = spawn_blocking(initialize).await;
-    match result.map_err(|_| ApiError::internal("internal error: see the server's log"))? {
+    match result.map_err(|_| ApiError::panicked())? {
         Ok(cluster) => {
             // Changing the reason also wakes `serve_until_initialized`, so that it finds the new
             // cluster at once.

@@ -65,7 +65,7 @@ pub(crate) async fn backup(
     let first = match blocks.recv().await {
         Some(Err(WriteError::Store(error))) => return Err(error.into()),
         Some(first) => first,
-        None => return Err(ApiError::internal("internal error: see the server's log")),
+        None => return Err(ApiError::panicked()),
     };
     let blocks = permission.limit(tokio_stream::once(first).chain(ReceiverStream::new(blocks)));
     let headers = [

@@ -328,22 +328,6 @@ pub(crate) struct CreatedTables {
     pub last: i32,
 }
 
-/// Data of the event `lagged`: the client has read too slowly and missed events.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Lagged {
-    /// The name of the event, which is always `lagged`.
-    pub event: String,
-    /// Number of missed events.
-    pub lost: u64,
-}
-
-impl Lagged {
-    pub(crate) fn new(lost: u64) -> Self {
-        let event = "lagged".to_owned();
-        Self { event, lost }
-    }
-}
-
 /// For `#[serde(with)]`: an optional value as the text of its `Display` and `FromStr`
 /// implementations.
 pub(super) mod optional_text {

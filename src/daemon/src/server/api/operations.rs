@@ -55,8 +55,8 @@ pub(crate) async fn run_operation(
     }
     let operation =
         (app.parse_operation)(body).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    // A real driver refuses all faults with a message of its
-    // own, so the advice to use `--allow-faults` would be wrong there.
+    // A real driver refuses all faults with a message of its own, so the advice to use
+    // `--allow-faults` would be wrong there.
     if operation.is_fault && !app.access.allow_faults && !app.view.settings().is_real_driver {
         let detail = format!(
             "`{}` is a fault, and other machines can reach this server: start `leasehold run` with --allow-faults to inject it",

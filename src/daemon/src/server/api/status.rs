@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
-use tokio_stream::wrappers::errors::BroadcastStreamRecvError::Lagged as LaggedError;
+use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 
-use crate::server::api::{ExchangeStatus, Health, Lagged, Nodes, RenewalList, TimelineResponse};
+use crate::server::api::{ExchangeStatus, Health, Nodes, RenewalList, TimelineResponse};
 use crate::server::app::App;
 use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
@@ -137,6 +137,13 @@ pub(crate) async fn timeline(
     .await
 }
 
+/// Data of the event `lagged`: the client has read too slowly and missed `lost` events.
+#[derive(Serialize)]
+struct Lagged {
+    event: &'static str,
+    lost: u64,
+}
+
 /// `GET /v1/events`: server-sent events until the client disconnects or the server shuts down.
 pub(crate) async fn events(
     State(app): State<App>,
@@ -157,12 +164,13 @@ pub(crate) async fn events(
                 id += 1;
                 Event::default().event(event.name()).json_data(&*event)
             }
-            Err(LaggedError(lost)) => {
+            Err(BroadcastStreamRecvError::Lagged(lost)) => {
                 // Ids count missed events too.
                 id += lost;
+                let event = "lagged";
                 Event::default()
-                    .event("lagged")
-                    .json_data(Lagged::new(lost))
+                    .event(event)
+                    .json_data(Lagged { event, lost })
             }
         };
         sse.map(|sse| sse.id(id.to_string()))
