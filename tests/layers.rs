@@ -18,6 +18,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("metadata::config", 1),
     ("metadata::outages", 1),
     ("metadata::records", 2),
+    ("metadata::reports", 3),
     ("metadata::start", 3),
     ("sim::cluster", 0),
     ("sim", 1),
@@ -44,7 +45,7 @@ const DETERMINISTIC: &[&str] = &[
 const DENY_TYPES: &str = "#![deny(clippy::disallowed_types)]";
 
 /// The other code without I/O. It may use hash maps, because no trace depends on their order.
-const FORMATS: &[&str] = &["format", "sketch", "stores::backup", "text"];
+const FORMATS: &[&str] = &["format", "sketch", "stores::backup", "text", "input"];
 
 /// What code without I/O must not name, and why. Clippy can forbid single items, but no whole
 /// modules.
@@ -448,7 +449,8 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
         ("ignite", &["clap", "axum", "rustls"]),
         ("embed", &["leasehold-driver", "sled", "clap"]),
         ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
-        ("text", &["leasehold-driver", "tokio", "sled", "clap"]),
+        ("text", &["leasehold-metadata", "tokio", "sled", "clap"]),
+        ("input", &["leasehold-driver", "tokio", "sled", "clap"]),
         (
             "compare",
             &["leasehold-driver", "tokio", "indicatif", "clap"],

@@ -49,7 +49,7 @@ impl Options {
 
 pub fn median(times: &mut [f64]) -> f64 {
     times.sort_by(f64::total_cmp);
-    leasehold_metadata::percentile::percentile(times, 50).unwrap()
+    leasehold_text::percentile::percentile(times, 50).unwrap()
 }
 
 /// Formats a number with thousands separators.

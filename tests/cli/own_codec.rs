@@ -2,8 +2,8 @@
 
 use leasehold::compare::{Codec, CodecErrorKind, Subject, measure};
 use leasehold::{Format, HybridTimestamp, Lease, LeaseBatch, decode, encode};
-use leasehold_compare::lease_file::LeaseFile;
-use leasehold_compare::listing::ColumnNames;
+use leasehold_input::lease_file::LeaseFile;
+use leasehold_input::listing::ColumnNames;
 use leasehold_test_util::vectors::vectors;
 
 use crate::support::command::json_of;

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::SizeSummary;
+use leasehold_metadata::reports::summary::SizeSummary;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -1,10 +1,10 @@
 //! The saving of `compact` as a new user sees it: `compare`, `run` and `sizes`.
 
-use leasehold_compare::listing::{ColumnNames, Listing};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_input::listing::{ColumnNames, Listing};
 use leasehold_test_util::eventually;
 use serde_json::{Value, json};
 

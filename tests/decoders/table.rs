@@ -25,9 +25,10 @@ use leasehold_metadata::records::facts::{BatchFacts, EndReason, Ending};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedSizeRecord};
 use leasehold_metadata::records::sizes::{
-    FormatFigures, PendingCommits, SizeSummary, SizeSums, StoredBucket, UnstoredLog,
+    FormatFigures, PendingCommits, SizeSums, StoredBucket, UnstoredLog,
 };
 use leasehold_metadata::records::{SizeRecord, size_key};
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
 use leasehold_sketch::statistics::{KeyStatistics, StatisticsMode};

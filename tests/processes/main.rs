@@ -83,7 +83,7 @@ enum Loss {
 fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
     let seed = env::var("LEASEHOLD_PROCESSES_SEED").map_or(1, |seed| seed.parse().unwrap());
     let length = env::var("LEASEHOLD_PROCESSES_FOR").ok();
-    let length = length.map(|text| leasehold_format::duration::parse(&text).unwrap());
+    let length = length.map(|text| leasehold_text::duration::parse(&text).unwrap());
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     let mut cluster = Cluster::start();
     let observer = Observer::start(&cluster);

@@ -14,14 +14,13 @@ use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold_daemon::state_machine::StateMachine;
 use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
-use leasehold_format::duration;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::setting::Scope;
-use leasehold_metadata::config::ClusterConfig;
-use leasehold_metadata::config::Surroundings;
+use leasehold_metadata::config::{ClusterConfig, Surroundings};
 use leasehold_metadata::start::{
     InitRequest, StartError, find_cluster, initialize, plan_driver, start_driver,
 };
+use leasehold_text::duration;
 
 use crate::args::ProtocolArgs;
 use crate::args::shell::flag;

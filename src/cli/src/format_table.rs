@@ -6,7 +6,8 @@ use std::time::Duration;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::records::sizes::{ByFormat, FormatFigures, SizeSummary};
+use leasehold_metadata::records::sizes::{ByFormat, FormatFigures};
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::marks::{UNKNOWN, estimate_mark};
 use crate::output::{Table, bytes, rounded_micros, short_duration};

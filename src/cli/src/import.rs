@@ -10,14 +10,14 @@ use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use leasehold_compare::lease_file::LeaseFile;
-use leasehold_compare::listing::ListingSummary;
 use leasehold_format::codec::naive_size;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_ignite::{
     self as ignite, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
 };
+use leasehold_input::lease_file::LeaseFile;
+use leasehold_input::listing::ListingSummary;
 use leasehold_metastorage::store::StoreError;
 use leasehold_text::numbers::against_naive;
 use leasehold_text::wrap::paragraph;

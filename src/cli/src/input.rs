@@ -8,11 +8,11 @@ use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use leasehold_compare::lease_file::MAX_FILE_BYTES;
 use leasehold_format::codec::breakdown::{SizeBreakdown, analyze_decoded};
 use leasehold_format::codec::{self, DecodeError, Decoded, Format, record};
-use leasehold_format::encoding::{self, read_limited, too_large};
+use leasehold_input::lease_file::MAX_FILE_BYTES;
 use leasehold_stores::backup::is_backup;
+use leasehold_text::encoding::{self, read_limited, too_large};
 
 use crate::args::shell::flag;
 use crate::output::{CommandError, Context, warn};

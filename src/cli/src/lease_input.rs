@@ -5,13 +5,13 @@ use std::io::Read;
 use std::time::Duration;
 
 use leasehold_compare::gaps::with_consecutive_partitions;
-use leasehold_compare::lease_file::LeaseFile;
-use leasehold_compare::listing::{ColumnNames, Listing};
 use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
+use leasehold_input::json_lines;
+use leasehold_input::lease_file::LeaseFile;
+use leasehold_input::listing::{ColumnNames, Listing};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
-use leasehold_text::json_lines;
 
 use crate::args::usage::describe_source;
 use crate::input::refuse_delta_or_backup;
@@ -79,7 +79,7 @@ impl AgeArgs {
 }
 
 pub(crate) fn parse_age(text: &str) -> Result<Duration, String> {
-    let age = leasehold_format::duration::parse(text).map_err(|error| describe_source(&error))?;
+    let age = leasehold_text::duration::parse(text).map_err(|error| describe_source(&error))?;
     if age > MAX_AGE {
         return Err("the age must be at most 50 years".to_owned());
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use leasehold_format::quoting::limit_to_one_entry;
+use leasehold_text::message::limit_to_one_entry;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tracing_subscriber::field::RecordFields;

@@ -17,10 +17,10 @@ use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::MAX_ROWS_PER_PACKET;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
-use leasehold_format::duration;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_replay::{Event, HolderPage, Options, Peer, ReplayError, Routes, Transfer};
+use leasehold_text::duration;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 

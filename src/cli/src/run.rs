@@ -14,7 +14,6 @@ use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_format::codec::Format;
-use leasehold_format::duration;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -31,6 +30,7 @@ use leasehold_sim::campaign::run_duration;
 use leasehold_sim::plan::trial::Trial;
 use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
+use leasehold_text::duration;
 use serde_json::json;
 
 use crate::args::leases::LeasesArgs;
@@ -42,13 +42,12 @@ use crate::args::shell::{flag, quoted};
 use crate::args::store::STORE_HELP;
 use crate::args::user_settings::UserSettings;
 use crate::continuation::{self, Position};
-use crate::live;
 use crate::output::{
     CommandError, bytes, counted, print_message, short_duration, warn, wrapped_text,
 };
 use crate::repeated_warnings::RepeatedWarnings;
-use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
+use crate::{live, scenarios};
 
 /// If a run at full speed will store more bytes than this, it prints a note before it starts. sled
 /// writes about three times as much to the disk.

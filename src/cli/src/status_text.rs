@@ -10,7 +10,8 @@ use leasehold_daemon::status::{FormatMeasurement, Status};
 use leasehold_daemon::warnings::{Warning, warnings};
 use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::Layout;
-use leasehold_metadata::records::sizes::{ByFormat, SizeSummary};
+use leasehold_metadata::records::sizes::ByFormat;
+use leasehold_metadata::reports::summary::SizeSummary;
 use serde_json::{Value, json};
 
 use crate::continuation::{Position, position_text};

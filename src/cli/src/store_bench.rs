@@ -11,25 +11,24 @@ use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_embed::clock::monotonic as now;
-use leasehold_format::duration;
 use leasehold_format::model::time::{DurationExt, as_micros};
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
-use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use leasehold_stores::etcd_options::EtcdOptions;
 use leasehold_stores::temporary::TemporaryDirectory;
+use leasehold_text::duration;
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::args::store::BenchTarget;
-use crate::live;
 use crate::output::{
     CommandError, Context, StatusLineGuard, Table, count, counted, decimal, paragraph, print,
     print_json, print_message, short_duration, warn,
 };
-use crate::output_file;
 use crate::signals::{EndSignal, Signals};
+use crate::{live, output_file};
 
 /// A measurement may end before its minimum time once it has written this many bytes, because a
 /// store keeps all written data until its history is compacted.

@@ -1,7 +1,7 @@
 //! The first lines of `sizes` and of the summary of a run: what was stored, and what that saves.
 
 use leasehold_metadata::catalog::settings::Layout;
-use leasehold_metadata::records::sizes::SizeSummary;
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::output::{against_naive, bytes, counted, wrapped_text};
 

@@ -10,7 +10,7 @@ use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::LeaseId;
-use leasehold_metadata::counted::{count, counted};
+use leasehold_text::numbers::{count, counted};
 use leasehold_text::table::table;
 use leasehold_text::wrap::wrapped_text;
 use serde::Serialize;

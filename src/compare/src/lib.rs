@@ -9,9 +9,9 @@
 //! own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches.
 //! [`steps`] and [`gaps`] give only sizes.
 //!
-//! A [`subject`] is the batch to measure, which can come from a [`generator`], or from a
-//! [`lease_file`] such as the [`listing`] of another system. The results are printed as a [`table`]
-//! within an [`overview`]. [`report`] is the entry point of the library.
+//! A [`subject`] is the batch to measure, which can come from a [`generator`], or from a file that
+//! the crate `input` reads. The results are printed as a [`table`] within an [`overview`].
+//! [`report`] is the entry point of the library.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -22,8 +22,6 @@ mod fixed_work;
 pub mod formats;
 pub mod gaps;
 pub mod generator;
-pub mod lease_file;
-pub mod listing;
 pub mod overview;
 mod page_faults;
 pub mod renewals;

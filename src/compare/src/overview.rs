@@ -3,8 +3,7 @@
 //! their reports from an [`Overview`].
 
 use leasehold_format::codec::{Format, naive_size};
-use leasehold_metadata::counted::count;
-use leasehold_text::numbers::{against_naive, size_ratio};
+use leasehold_text::numbers::{against_naive, count, size_ratio};
 use leasehold_text::wrap::paragraphs;
 
 use crate::codec::{CodecResult, CodecTimes};

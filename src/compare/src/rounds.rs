@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use leasehold_metadata::percentile::percentile;
 use leasehold_text::numbers::factor;
+use leasehold_text::percentile::percentile;
 
 use crate::page_faults;
 

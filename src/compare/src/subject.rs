@@ -16,11 +16,12 @@ use leasehold_format::codec::{self, DecodeError, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::LeaseRef;
 use leasehold_format::model::workload::Workload;
+use leasehold_input::json_lines::{self, MAX_LEASES};
+use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
+use leasehold_input::listing::{ColumnNames, Listing, ListingSummary};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
-use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
-use leasehold_text::json_lines::{self, MAX_LEASES};
-use leasehold_text::numbers::against_naive;
+use leasehold_text::numbers::{against_naive, count, counted};
 use leasehold_text::time::short_duration;
 use leasehold_text::wrap::paragraphs;
 use serde::Serialize;
@@ -28,8 +29,6 @@ use thiserror::Error;
 
 use crate::gaps::{Gaps, describe_gaps, with_consecutive_partitions};
 use crate::generator::Generator;
-use crate::lease_file::{LeaseFile, MAX_FILE_BYTES};
-use crate::listing::{ColumnNames, Listing, ListingSummary};
 
 /// The default batch, which is fitted to the sizes in IGNITE-23496.
 pub const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);

@@ -8,7 +8,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use leasehold_metadata::percentile::{MIN_SAMPLES_FOR_P99, percentile};
+use leasehold_text::percentile::{MIN_SAMPLES_FOR_P99, percentile};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 
 use crate::status::{CommitTimes, Percentiles};
 

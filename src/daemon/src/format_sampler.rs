@@ -19,7 +19,7 @@ use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
-use leasehold_metadata::percentile::median;
+use leasehold_text::percentile::median;
 
 use crate::clock::Speed;
 use crate::status::{FormatMeasurement, FormatSample};

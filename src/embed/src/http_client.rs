@@ -19,7 +19,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use leasehold_format::quoting::limit_to_one_entry;
+use leasehold_text::message::limit_to_one_entry;
 use serde::Deserialize;
 use thiserror::Error;
 use tokio::runtime::Runtime;

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use leasehold_format::encoding::read_text;
+use leasehold_text::encoding::read_text;
 use thiserror::Error;
 use tracing::{info, warn};
 

@@ -12,9 +12,9 @@ use std::ops::Range;
 use leasehold_format::codec::bits::{BitReader, BitWriter};
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, integers};
-use leasehold_format::encoding::decode_text;
 use leasehold_format::model::ids::{GroupId, GroupKind, IdError};
 use leasehold_format::model::lease::Request;
+use leasehold_text::encoding::decode_text;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -1,14 +1,11 @@
 #![doc = include_str!("../README.md")]
-// To read the code, begin at `codec/compact.rs`. docs/FORMATS.md has the byte tables of all
+// To read the code, begin at `codec/compact/mod.rs`. `model` has the leases, `codec` their bytes,
+// and `quoting` makes a name safe to quote in an error. docs/FORMATS.md has the byte tables of all
 // formats.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
 pub mod codec;
-#[doc(hidden)]
-pub mod duration;
-#[doc(hidden)]
-pub mod encoding;
 mod injected;
 pub mod model;
 #[doc(hidden)]

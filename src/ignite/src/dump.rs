@@ -24,11 +24,11 @@ use std::io::Read;
 use hex::FromHexError;
 use leasehold_format::codec::reader::{Reader, invalid};
 use leasehold_format::codec::{DecodeError, mutf8};
-use leasehold_format::encoding::{self, to_utf8};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::topology::AssignedReplica;
 use leasehold_metastorage::store::Revision;
+use leasehold_text::encoding::{self, to_utf8};
 
 /// Ignite's key of the lease batch.
 pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";

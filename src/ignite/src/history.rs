@@ -16,7 +16,6 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_metadata::percentile::percentile_of_counts;
 use leasehold_metadata::records::facts::{EndReason, TableChanges};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::{SizeEstimator, UnstoredLog};
@@ -25,6 +24,7 @@ use leasehold_metadata::records::{
 };
 use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
+use leasehold_text::percentile::percentile_of_counts;
 
 /// The lease interval that is estimated from the renewals is rounded to a multiple of this time.
 const INTERVAL_STEP: Duration = Duration::from_millis(100);

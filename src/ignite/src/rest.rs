@@ -37,7 +37,7 @@ use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_metadata::catalog::ignite::{IgniteCluster, IgniteTimers};
 use leasehold_metadata::catalog::members::MAX_NODES;
-use leasehold_metadata::counted::counted;
+use leasehold_text::numbers::counted;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

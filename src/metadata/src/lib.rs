@@ -9,7 +9,9 @@
 //! * [`config`]: how flags, files and the stored settings combine;
 //! * [`start`]: the rules of `init`, of starting a process, and of `restore`;
 //! * [`records`]: the keys and values of leases, sizes and outages;
-//! * [`outages`]: how outages and their causes are found.
+//! * [`outages`]: how outages and their causes are found;
+//! * [`reports`]: the figures that commands and the HTTP API show, such as the sizes of a range of
+//!   time and the cause of a large batch.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]
@@ -17,10 +19,9 @@
 
 pub mod catalog;
 pub mod config;
-pub mod counted;
 mod json;
 pub mod outages;
-pub mod percentile;
 pub mod records;
 mod release;
+pub mod reports;
 pub mod start;

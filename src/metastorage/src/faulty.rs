@@ -56,7 +56,7 @@ impl FromStr for StoreFaults {
                 )),
             };
             let duration = || {
-                let duration = leasehold_format::duration::parse(value).ok();
+                let duration = leasehold_text::duration::parse(value).ok();
                 duration.filter(|delay| *delay <= MAX_DELAY).ok_or_else(|| {
                     format!("{name} takes a duration up to 1m, such as 20ms, not `{value}`")
                 })

@@ -3,7 +3,7 @@
 
 use leasehold_exchange::partition_writer::RowError;
 use leasehold_format::model::ids::{ObjectId, shorten};
-use leasehold_text::whole_number;
+use leasehold_input::whole_number;
 
 use crate::error::InputError;
 use crate::records::{MAX_ROW_BYTES, Record, RecordReader};

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
 use leasehold_exchange::partition_writer::MAX_KEY_BYTES;
-use leasehold_format::encoding::{self, NotText};
+use leasehold_text::encoding::{self, NotText};
 
 use crate::error::InputError;
 

@@ -21,9 +21,9 @@ use leasehold_exchange::message::PacketEncoding;
 use leasehold_exchange::packet::{VersionRange, negotiate};
 use leasehold_exchange::partition_writer::{Outgoing, PartitionWriter, RowCounts};
 use leasehold_exchange::stats::PacketStats;
-use leasehold_format::encoding::to_utf8;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{DurationExt, LocalTime};
+use leasehold_text::encoding::to_utf8;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 

@@ -2,9 +2,9 @@
 //! simulation measures, such as the unserved time of a partition. This file only parses the limits,
 //! and the crate `sim` checks them.
 
-use leasehold_format::duration;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::setting::parse_bytes;
+use leasehold_text::duration;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ScenarioError;

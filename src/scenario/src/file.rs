@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::shorten;
-use leasehold_format::quoting::limit_message;
 use leasehold_metadata::catalog::setting::Key;
 use leasehold_metadata::config::{Origin, Settings};
-use leasehold_metadata::counted::count;
+use leasehold_text::message::limit_message;
+use leasehold_text::numbers::count;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde_json::{Value, json};

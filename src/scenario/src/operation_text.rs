@@ -4,7 +4,7 @@
 
 use std::str::FromStr;
 
-use leasehold_format::duration;
+use leasehold_text::duration;
 use serde_json::{Map, Value};
 
 use crate::{Action, Operation, Parameter, ScenarioError, TableError, did_you_mean, from_table};

@@ -5,7 +5,7 @@ use std::fmt;
 
 use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::node_names::{UnknownNode, list_nodes, numbered_nodes};
-use leasehold_metadata::counted::counted;
+use leasehold_text::numbers::counted;
 
 use crate::error::ScenarioError;
 

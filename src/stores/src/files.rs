@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use leasehold_format::encoding::read_text;
+use leasehold_text::encoding::read_text;
 
 /// Maximum number of symbolic links that are followed from one path.
 const MAX_LINKS: usize = 40;

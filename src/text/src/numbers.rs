@@ -1,10 +1,26 @@
-//! Formats decimal numbers, ratios, sizes and measured times, so that all reports round and word
-//! them in the same way.
-
-use leasehold_metadata::counted::count;
+//! Formats counts, decimal numbers, ratios, sizes and measured times, so that all reports round and
+//! word them in the same way.
 
 /// Two figures count as equal if the larger one is less than this multiple of the smaller one.
 const MIN_RATIO: f64 = 1.05;
+
+/// An integer with thousands separators: `4,712,658`.
+pub fn count(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+    }
+}
+
+/// A number of things, with thousands separators: `1 batch`, `1,441 batches`.
+pub fn counted(number: u64, thing: &str) -> String {
+    let ending = match number {
+        1 => "",
+        _ if thing.ends_with("ch") => "es",
+        _ => "s",
+    };
+    format!("{} {thing}{ending}", count(number))
+}
 
 /// A number with `digits` decimal places and thousands separators.
 pub fn decimal(number: f64, digits: usize) -> String {
@@ -103,8 +119,6 @@ pub fn rounded_time(seconds: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_metadata::counted::counted;
-
     use super::*;
 
     #[test]
@@ -154,5 +168,12 @@ mod tests {
         assert_eq!(bytes(999.0), "999 bytes");
         assert_eq!(bytes(4_712_658.0), "4.71 MB");
         assert_eq!(bytes(2e18), "2000.00 PB");
+    }
+
+    #[test]
+    fn numbers_have_separators_and_nouns_their_plural() {
+        assert_eq!(counted(0, "table"), "0 tables");
+        assert_eq!(counted(1, "batch"), "1 batch");
+        assert_eq!(counted(1_000_040, "batch"), "1,000,040 batches");
     }
 }

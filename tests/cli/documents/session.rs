@@ -279,7 +279,7 @@ fn shorten(command: &str) -> String {
 }
 
 fn shorter_time(time: &str, max: Duration) -> Option<String> {
-    let time = leasehold_format::duration::parse(time).ok()?;
+    let time = leasehold_text::duration::parse(time).ok()?;
     (time > max).then(|| humantime::format_duration(max).to_string().replace(' ', ""))
 }
 

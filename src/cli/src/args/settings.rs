@@ -8,10 +8,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
-use leasehold_format::duration;
 use leasehold_metadata::catalog::setting::{Key, Scope};
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::{Scenario, keys};
+use leasehold_text::duration;
 use serde_json::Value;
 
 use crate::input::{MAX_SETTINGS_BYTES, read_text};

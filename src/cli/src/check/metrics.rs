@@ -9,8 +9,8 @@ use std::time::Duration;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
 use leasehold_sim::measure::{Distribution, RunMetrics};
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::basis::object_noun;

@@ -24,7 +24,6 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use leasehold_format::duration;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -36,6 +35,7 @@ use leasehold_sim::campaign::{
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
+use leasehold_text::duration;
 
 use crate::args::operations::{
     EARLIER_OR_LONGER, OperationArgs, warn_of_operations_before_their_node,

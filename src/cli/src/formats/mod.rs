@@ -9,11 +9,11 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use leasehold_compare::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_input::json_lines;
+use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_metadata::records::capacity::check_name_bytes;
-use leasehold_text::json_lines;
 
 use crate::args::files::NamedFiles;
 use crate::args::{name_parser, parse_revision};

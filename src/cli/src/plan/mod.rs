@@ -30,7 +30,6 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_embed::clock::{monotonic, wall_clock};
-use leasehold_format::duration;
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::duration::parse_millis;
@@ -45,19 +44,19 @@ use leasehold_sim::plan::storage::{Capacity, StorageForecast};
 use leasehold_sim::plan::sweep::{Cell, Point, Setting, Sweep};
 use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration;
 use serde_json::{Value, json};
 
 use crate::args::leases::LeasesArgs;
 use crate::args::user_settings::UserSettings;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
-use crate::live;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, count, paragraph, print_message,
 };
-use crate::output_file;
 use crate::plan::report::Report;
 use crate::plan::settings::{ListedSettings, StorageFlags};
 use crate::plan::sweep_report::SweepReport;
+use crate::{live, output_file};
 
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";

@@ -13,10 +13,10 @@ use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
+use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::node_names::check_node;
-use leasehold_metadata::records::sizes::SizeRequest;
-use leasehold_text::lease_entries;
-use leasehold_text::time::PastTime;
+use leasehold_metadata::reports::lease_entries;
+use leasehold_metadata::reports::sizes::SizeRequest;
 use serde::Deserialize;
 
 use crate::args::parse_revision;

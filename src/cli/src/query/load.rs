@@ -14,12 +14,12 @@ use leasehold_daemon::server::api::{
 };
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_input::key_list;
 use leasehold_sim::cluster::{READ_COST, WRITE_COST};
 use leasehold_sketch::key::MAX_KEY_LEN;
 use leasehold_sketch::quantiles::MAX_WEIGHT;
 use leasehold_sketch::split::WeightDistribution;
 use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
-use leasehold_text::key_list;
 use serde::Serialize;
 
 use crate::input::Input;

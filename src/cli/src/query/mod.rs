@@ -37,12 +37,12 @@ use leasehold_embed::http_client::{
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{ClusterTime, as_millis};
-use leasehold_format::quoting::limit_to_one_entry;
 use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size, is_in_use};
+use leasehold_text::message::limit_to_one_entry;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

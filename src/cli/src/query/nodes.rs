@@ -12,12 +12,11 @@ use hyper::Method;
 use leasehold_daemon::server::api;
 use leasehold_daemon::status::{NodeState, NodeStatus};
 use leasehold_embed::clock::monotonic;
-use leasehold_format::duration;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::catalog::members::{MemberState, list_groups};
-use leasehold_metadata::catalog::settings::BalancePolicy;
-use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::catalog::settings::{BalancePolicy, ClusterSettings};
+use leasehold_text::duration;
 
 use crate::args::parse_name;
 use crate::live::progress_bar;

@@ -12,10 +12,10 @@ use leasehold_daemon::server::api::OutageDetails;
 use leasehold_daemon::server::api::outages::{OutageQuery, OutagesQuery};
 use leasehold_format::model::ids::GroupSelection;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages;
-use leasehold_text::time::PastTime;
 use serde_json::json;
 
 use crate::outage_table::{duration, marked_duration, outage_table};

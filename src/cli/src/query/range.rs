@@ -3,7 +3,7 @@
 
 use clap::Args;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_text::time::PastTime;
+use leasehold_input::time::PastTime;
 
 use crate::output::{CommandError, utc};
 

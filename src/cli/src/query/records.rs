@@ -8,9 +8,9 @@ use std::path::Path;
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
 use leasehold_format::codec::is_delta;
 use leasehold_format::codec::record::decode_record;
+use leasehold_input::json_lines;
 use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
-use leasehold_text::json_lines;
 
 use crate::input::read_line;
 use crate::output::{CommandError, Context, print_with, warn};

@@ -13,11 +13,11 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use leasehold_format::encoding::decode_text;
-use leasehold_format::quoting::limit_message;
 use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metastorage::store::StoreError;
+use leasehold_text::encoding::decode_text;
+use leasehold_text::message::limit_message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -13,7 +13,7 @@ use leasehold_embed::embedded::Route;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::records::outages::OutageList;
-use leasehold_metadata::records::sizes::SizeReport;
+use leasehold_metadata::reports::sizes::SizeReport;
 use leasehold_metadata::start::{InitRequest, Initialized};
 
 use crate::server::api::{

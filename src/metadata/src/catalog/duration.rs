@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_format::duration::{self, InvalidDuration};
 use leasehold_format::model::ids::shorten;
 use leasehold_format::model::time::DurationExt;
+use leasehold_text::duration::{self, InvalidDuration};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 

@@ -8,6 +8,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metastorage::store::{MAX_VALUE_BYTES, Metastorage};
+use leasehold_text::numbers::count;
 use thiserror::Error;
 
 use crate::catalog::Catalog;
@@ -15,7 +16,6 @@ use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
 use crate::catalog::storage_policy::StorageFormat;
-use crate::counted::count;
 
 /// The partitions that a driver process may have for each millisecond of the lease interval. Some
 /// of its steps handle all partitions at once, for example when a node joins or a table is dropped,

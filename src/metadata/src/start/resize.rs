@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use leasehold_format::model::ids::GroupKind;
+use leasehold_text::numbers::counted;
 use thiserror::Error;
 
 use crate::catalog::record::ClusterRecord;
 use crate::catalog::tables::Objects;
 use crate::config::{ClusterConfig, Settings};
-use crate::counted::counted;
 
 /// Changes a cluster record to the size that the user has `given`. `before` has its stored
 /// settings, `after` all settings of this start. Returns the changes, such as `drops 980 tables

@@ -12,9 +12,11 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::{PrefixError, copy_cluster};
 use leasehold_metadata::records::outages::{self, OutageFilter};
-use leasehold_metadata::records::sizes::{self, SizeReport, SizeRequest};
 use leasehold_metadata::records::verify::verify;
-use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_key};
+use leasehold_metadata::records::{
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, size_key, sizes,
+};
+use leasehold_metadata::reports::sizes::{SizeReport, SizeRequest};
 use leasehold_metadata::start::{StartError, Started, start_driver};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Range};

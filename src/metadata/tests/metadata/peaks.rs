@@ -10,11 +10,10 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::facts::{BatchFacts, EndReason, Ending};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::{
-    self, BucketWidth, MERGED_BUCKET, PendingCommits, SizeReport, SizeRequest, SizeSummary,
-    StoredBucket,
-};
+use leasehold_metadata::records::sizes::{self, MERGED_BUCKET, PendingCommits, StoredBucket};
 use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SizeRecord, size_key};
+use leasehold_metadata::reports::sizes::{BucketWidth, SizeReport, SizeRequest};
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Range};
 use proptest::prelude::*;

@@ -9,13 +9,16 @@ use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW, DurationExt};
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
-    self, BucketWidth, DamagedRange, FormatFigures, MERGED_BUCKET, ReportError, SizeReport,
-    SizeRequest, SizeSummary, SizeSums, StoredBucket,
+    self, FormatFigures, MERGED_BUCKET, SizeSums, StoredBucket,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
     SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, SizeRecord, execute_request, size_key,
 };
+use leasehold_metadata::reports::sizes::{
+    BucketWidth, DamagedRange, MAX_BUCKETS, ReportError, SizeReport, SizeRequest,
+};
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use proptest::prelude::*;
@@ -475,7 +478,7 @@ fn range_that_ends_inside_merged_rows_says_what_it_covers() {
 fn too_narrow_and_too_many_buckets_are_refused() {
     let store = MemoryStore::new();
     let value = renewal(START).encode();
-    let times: Vec<_> = (0..=sizes::MAX_BUCKETS)
+    let times: Vec<_> = (0..=MAX_BUCKETS)
         .map(|index| START + Duration::from_secs(index))
         .collect();
     for times in times.chunks(4_000) {

@@ -18,10 +18,9 @@ use leasehold_metadata::outages::{
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreRequest, TakeoverId, WriteCause,
 };
-use leasehold_metadata::records::sizes::{
-    FormatFigures, SizeSummary, SizeSums, StoredBucket, UnstoredLog,
-};
+use leasehold_metadata::records::sizes::{FormatFigures, SizeSums, StoredBucket, UnstoredLog};
 use leasehold_metadata::records::{SizeRecord, execute_request, outages, read, size_key};
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Range};
 

@@ -17,7 +17,7 @@ use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::facts::{EndReason, Ending};
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_metadata::records::sizes::{Event, EventKind};
+use leasehold_metadata::reports::events::{Event, EventKind};
 use leasehold_scenario::Scenario;
 
 use crate::check::fault_model::FaultModel;

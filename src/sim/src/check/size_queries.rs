@@ -12,8 +12,8 @@ use std::time::Duration;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
-use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport, SizeRequest};
+use leasehold_metadata::records::{SizeRecord, sizes};
+use leasehold_metadata::reports::sizes::{BucketWidth, SizeReport, SizeRequest};
 use leasehold_metastorage::store::Metastorage;
 use serde_json::{Value, json};
 

@@ -6,10 +6,10 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use leasehold_format::duration;
 use leasehold_format::model::time::{
     DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, SignedDuration, as_micros,
 };
+use leasehold_text::duration;
 use serde::Serialize;
 
 use crate::SimulationError;

@@ -13,11 +13,11 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{ClusterTime, DurationExt, SignedDuration};
-use leasehold_metadata::counted::counted;
 use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Action, Operation, Parameter, Process};
+use leasehold_text::numbers::counted;
 
 use crate::campaign::CheckObserver;
 use crate::check::{Checker, GroupOutage, OutageBudget};

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::records::sizes::{self, SizeSummary};
+use leasehold_metadata::records::sizes;
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use leasehold_compare::generator::{Generator, Objects};
 use leasehold_compare::subject::Subject;
 use leasehold_format::codec::samples::Sample;
+use leasehold_input::json_lines::MAX_LEASES;
 use leasehold_metadata::config::{ClusterShape, Settings};
-use leasehold_text::json_lines::MAX_LEASES;
 
 use crate::formats::compare::sweep::Point;
 use crate::output::{CommandError, count, counted, short_duration, wrapped_text};

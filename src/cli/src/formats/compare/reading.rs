@@ -4,7 +4,7 @@
 //! The constants come from some hundred processes on idle and on shared virtual machines.
 
 use leasehold_compare::formats::FormatVariant;
-use leasehold_metadata::percentile::percentile;
+use leasehold_text::percentile::percentile;
 
 use crate::formats::compare::entry::{Conditions, Entry, Micros};
 

@@ -2,10 +2,10 @@
 //! text, CSV and JSON.
 
 use leasehold_compare::codec::{CodecResult, CodecTimes};
-use leasehold_compare::listing::ListingSummary;
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::subject::Subject;
+use leasehold_input::listing::ListingSummary;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use serde_json::{Value, json};
 

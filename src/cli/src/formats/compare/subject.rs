@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_compare::generator::Generator;
-use leasehold_compare::lease_file::MAX_FILE_BYTES;
 use leasehold_compare::subject::{REFERENCE, Subject, SubjectError};
+use leasehold_format::codec;
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_input::json_lines::MAX_LEASES;
+use leasehold_input::lease_file::MAX_FILE_BYTES;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
-use leasehold_text::json_lines::MAX_LEASES;
 use serde_json::Value;
 
 use crate::args::leases::parse_count;

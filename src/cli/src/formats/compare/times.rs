@@ -8,7 +8,7 @@ use indicatif::ProgressBar;
 use leasehold_compare::codec::{CodecErrorKind, CodecTimes};
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::{Measurement, OnProgress, Timing};
-use leasehold_metadata::percentile::MIN_SAMPLES_FOR_P99;
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::build_info;

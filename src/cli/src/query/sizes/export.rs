@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use leasehold_daemon::server::api::Formats;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
-use leasehold_text::size_records;
+use leasehold_metadata::reports::export;
+use leasehold_metadata::reports::sizes::{SizeBucket, SizeReport};
 use serde::Serialize;
 
 use crate::output::{CommandError, print, print_with, write_json_array};

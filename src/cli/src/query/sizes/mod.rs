@@ -30,18 +30,17 @@ use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{
-    BucketWidth, DamagedRange, MergedRange, SizeReport, SizeRequest, SizeSummary,
+use leasehold_metadata::reports::export;
+use leasehold_metadata::reports::sizes::{
+    BucketWidth, DamagedRange, MergedRange, SizeReport, SizeRequest,
 };
-use leasehold_text::size_records;
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
 use crate::args::threshold::{Limits, Threshold};
-use crate::gate;
 use crate::marks::explain_marks;
 use crate::output::{CommandError, counted, paragraph, print, print_with, utc, warn, write_json};
-use crate::output_file;
 use crate::query::outages::cluster_time;
 use crate::query::range::TimeRangeArgs;
 use crate::query::sizes::baseline::Comparison;
@@ -51,6 +50,7 @@ use crate::query::sizes::export::{RowExport, write_report_json};
 use crate::query::sizes::notes::Notes;
 use crate::query::sizes::page::SizesPage;
 use crate::query::{Source, SourceArgs};
+use crate::{gate, output_file};
 
 /// Maximum number of batches or buckets in the default output. It has fewer if they would not fit
 /// the screen.

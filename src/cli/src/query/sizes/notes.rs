@@ -1,11 +1,11 @@
 //! [`Notes`]: what a report of `sizes` says besides the sizes. The terminal and the page share it.
 
 use leasehold_daemon::server::api::outages::OutagesQuery;
+use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::outages::OutageList;
-use leasehold_metadata::records::sizes::SizeSummary;
-use leasehold_text::time::PastTime;
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::output::counted;
 use crate::query::Source;

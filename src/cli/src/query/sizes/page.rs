@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_metadata::records::sizes::{SizeBucket, SizeReport};
+use leasehold_metadata::reports::sizes::{SizeBucket, SizeReport};
 
 use crate::axis::Axis;
 use crate::format_table::FormatTable;

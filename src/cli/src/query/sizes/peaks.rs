@@ -3,7 +3,10 @@
 
 use std::io::{self, Write};
 
-use leasehold_metadata::records::sizes::{CommitFigures, ExplainedBatch, SizeReport, SizeSummary};
+use leasehold_metadata::records::sizes::CommitFigures;
+use leasehold_metadata::reports::explanation::ExplainedBatch;
+use leasehold_metadata::reports::sizes::SizeReport;
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::marks::{UNKNOWN, estimate_mark, lower_bound_mark};
 use crate::output::{

@@ -9,14 +9,13 @@ use leasehold_daemon::server::api::sizes::SizesQuery;
 use leasehold_daemon::status::Status;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
-use leasehold_metadata::records;
-use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::sizes::{
+use leasehold_metadata::records::{self, SizeRecord};
+use leasehold_metadata::reports::sizes::{
     BucketWidth, MAX_BUCKETS, MergedRange, SizeBucket, SizeReport, SizeRequest,
 };
-use leasehold_text::time::PastTime;
 
 use crate::output::CommandError;
 use crate::query::{Source, read_error};

@@ -12,10 +12,9 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{
-    ByFormat, CommitFigures, DamagedRange, FormatFigures, RangeEnd, SizeBucket, SizeReport,
-    SizeSummary,
-};
+use leasehold_metadata::records::sizes::{ByFormat, CommitFigures, FormatFigures};
+use leasehold_metadata::reports::sizes::{DamagedRange, SizeBucket, SizeReport};
+use leasehold_metadata::reports::summary::{RangeEnd, SizeSummary};
 
 use crate::format_table::{FormatTable, LatestBatch};
 use crate::marks::{UNKNOWN, estimate_mark};

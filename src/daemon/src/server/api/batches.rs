@@ -12,9 +12,9 @@ use axum::response::{IntoResponse, Response};
 use leasehold_format::codec::{self, Format, UnknownFormat};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_input::time::PastTime;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
-use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +81,7 @@ impl StoreQuery for BatchesQuery {
             )
         };
         Ok(Batches {
-            summary: sizes::summarize(store, &rows)?,
+            summary: summarize(store, &rows)?,
             rows,
             next: next.map(ClusterTime::millis),
         })

@@ -32,10 +32,10 @@ use leasehold_format::model::lease::{Lease, LeaseState};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{Outage, OutageRecord, OutageStep};
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::SizeSummary;
+pub use leasehold_metadata::reports::lease_entries::LeaseEntry;
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
-pub use leasehold_text::lease_entries::LeaseEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -6,11 +6,11 @@ use axum::extract::State;
 use axum::response::Response;
 use leasehold_format::model::ids::GroupSelection;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_input::time::PastTime;
 use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::outages::{self, OutageFilter, OutageList};
 use leasehold_metastorage::store::Metastorage;
-use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

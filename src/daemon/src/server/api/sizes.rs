@@ -4,13 +4,13 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::records::sizes::{
+use leasehold_metadata::reports::sizes::{
     BucketWidth, MIN_BUCKET, ReportError, SizeReport, SizeRequest,
 };
 use leasehold_metastorage::store::Metastorage;
-use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -4,9 +4,10 @@
 use axum::extract::State;
 use axum::response::Response;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::records::sizes::{self, ReportError, SizeReport, SizeRequest};
+use leasehold_input::time::PastTime;
+use leasehold_metadata::records::sizes;
+use leasehold_metadata::reports::sizes::{ReportError, SizeReport, SizeRequest};
 use leasehold_metastorage::store::Metastorage;
-use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -46,7 +46,7 @@ const LAYOUTS_FIELD: i64 = 3;
 
 /// Rounds a time down to the start of its 10 minutes, for which old size records are stored
 /// together.
-pub(super) fn bucket_start(time: ClusterTime) -> ClusterTime {
+pub(crate) fn bucket_start(time: ClusterTime) -> ClusterTime {
     time.floor_to(MERGED_BUCKET)
 }
 
@@ -57,7 +57,7 @@ pub struct StoredBucket {
     pub sums: SizeSums,
     /// The times of commits that were stored with these size records. The first ones are usually
     /// those of the 10 minutes before.
-    pub(super) commits: Vec<CommitWindow>,
+    pub(crate) commits: Vec<CommitWindow>,
     pub(super) added: AddedFields,
 }
 

@@ -43,7 +43,7 @@ pub(super) fn totals(sums: &mut SizeSums) -> [&mut dyn StoredNumber; 13] {
 }
 
 /// The numbers behind the rates per day, in their stored order.
-pub(super) fn running(sums: &mut RunningSums) -> [&mut dyn StoredNumber; 4] {
+pub(crate) fn running(sums: &mut RunningSums) -> [&mut dyn StoredNumber; 4] {
     [
         &mut sums.time,
         &mut sums.batches,

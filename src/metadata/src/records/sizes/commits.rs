@@ -11,9 +11,9 @@ use std::time::Duration;
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
+use leasehold_text::percentile::{percentile, percentile_of_counts};
 use serde::{Deserialize, Serialize};
 
-use crate::percentile::{percentile, percentile_of_counts};
 use crate::records::sizes::samples::{TIME_UNITS_PER_MICRO, encode_micros};
 
 /// The commits of one window are those of batches from the same minute.
@@ -43,7 +43,7 @@ pub struct CommitFigures {
 impl CommitFigures {
     /// The figures of a number of `batches` from `first` to `last`, both included. `windows` must
     /// be [`sorted`]. `None` if no window covers any of that time.
-    pub(super) fn of(
+    pub(crate) fn of(
         windows: &[CommitWindow],
         batches: u64,
         first: ClusterTime,
@@ -120,7 +120,7 @@ impl CommitWindow {
 
 /// Sorts windows by time, and removes repeated ones. A process stores a window again, perhaps with
 /// more commits, if it has not learnt that the first write has succeeded.
-pub(super) fn sorted(mut windows: Vec<CommitWindow>) -> Vec<CommitWindow> {
+pub(crate) fn sorted(mut windows: Vec<CommitWindow>) -> Vec<CommitWindow> {
     windows.sort_by_key(|window| (window.first, std::cmp::Reverse(window.commits)));
     windows.dedup_by_key(|window| window.first);
     windows

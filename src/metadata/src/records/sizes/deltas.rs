@@ -21,7 +21,7 @@ use crate::records::request::{BatchWrite, RecordKind};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DeltaPosition {
     /// The size of the delta. `None` if the batch would be a snapshot.
-    pub(super) delta_bytes: Option<u64>,
+    pub(crate) delta_bytes: Option<u64>,
     snapshot_revision: Revision,
     /// The number of the delta since the snapshot.
     index: u64,

@@ -83,13 +83,13 @@ pub(super) fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64
 
 /// The bytes of one or more batches in one format, for both layouts. Unknown sizes count as 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct LayoutBytes {
+pub(crate) struct LayoutBytes {
     pub whole: u64,
     pub with_deltas: u64,
 }
 
 impl LayoutBytes {
-    pub(super) fn of(figures: FormatFigures) -> Self {
+    pub(crate) fn of(figures: FormatFigures) -> Self {
         Self {
             whole: figures.bytes.unwrap_or(0),
             with_deltas: figures.bytes_with_deltas.unwrap_or(0),
@@ -104,7 +104,7 @@ impl LayoutBytes {
 
 /// How well a sum is known. It is only as good as its worst part. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) enum Accuracy {
+pub(crate) enum Accuracy {
     #[default]
     Exact = 0,
     Estimate = 1,
@@ -113,7 +113,7 @@ pub(super) enum Accuracy {
 
 /// The sums of the [`FormatFigures`] of size records, for one format.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct FormatSums {
+pub(crate) struct FormatSums {
     /// Number of batches that were stored whole in this format.
     pub stored_whole: u64,
     /// The sums of the sizes that are known or estimated.
@@ -129,7 +129,7 @@ pub(super) struct FormatSums {
 
 impl FormatSums {
     /// The sums of one batch, which has `naive_bytes` in the naive format.
-    pub(super) fn of(figures: FormatFigures, naive_bytes: u64) -> Self {
+    pub(crate) fn of(figures: FormatFigures, naive_bytes: u64) -> Self {
         Self {
             stored_whole: 0,
             bytes: LayoutBytes::of(figures),
@@ -161,7 +161,7 @@ impl FormatSums {
 
     /// Completes `bytes`, which are a part of these sums, for the batches without a size. Those are
     /// assumed to save as much as the others. All batches have `naive_bytes` in the naive format.
-    pub(super) fn with_unknown(&self, bytes: u64, naive_bytes: u64) -> Option<u64> {
+    pub(crate) fn with_unknown(&self, bytes: u64, naive_bytes: u64) -> Option<u64> {
         let known_naive_bytes = naive_bytes.saturating_sub(self.unknown_naive_bytes);
         scale(bytes, naive_bytes, known_naive_bytes)
     }

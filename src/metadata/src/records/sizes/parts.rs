@@ -12,7 +12,7 @@ use crate::records::sizes::read::{for_each_entry, pack_range, size_records_in_pa
 use crate::records::sizes::row::SizeRecord;
 
 /// What the store has about one or more successive batches.
-pub(super) enum Part<'a> {
+pub(crate) enum Part<'a> {
     /// The merged size records of 10 minutes. Some or all of them can be outside the range.
     Merged(&'a StoredBucket),
     Single(&'a SizeRecord),
@@ -24,7 +24,7 @@ pub(super) enum Part<'a> {
 
 /// Visits the parts from `since` until before `until`, oldest first. Reads in pages at the revision
 /// `at`, which must not be compacted meanwhile. May block.
-pub(super) fn for_each_part<E: From<StoreError>>(
+pub(crate) fn for_each_part<E: From<StoreError>>(
     store: &dyn Metastorage,
     at: Revision,
     since: ClusterTime,
@@ -99,7 +99,7 @@ fn visit_damage<E>(
 
 /// The time of the oldest batch whose size is stored. `None` if there is none, or if the oldest
 /// value can't be read. May block.
-pub(super) fn first_time(
+pub(crate) fn first_time(
     store: &dyn Metastorage,
     at: Revision,
 ) -> Result<Option<ClusterTime>, StoreError> {

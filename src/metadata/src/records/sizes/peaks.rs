@@ -17,7 +17,7 @@ const SIZE_RECORD_FLAG: u8 = 4;
 
 /// The peaks of at least one batch.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Peaks {
+pub(crate) struct Peaks {
     /// The first of the batches with the most `record_bytes`.
     pub largest: Peak,
     pub sizes: SizeCounts,
@@ -29,7 +29,7 @@ pub(super) struct Peaks {
 
 /// A batch that may be the largest.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Peak {
+pub(crate) enum Peak {
     Known(Box<SizeRecord>),
     /// A release that kept no peaks has merged this batch with the others from the time `from` on.
     OnlySize {
@@ -39,18 +39,18 @@ pub(super) enum Peak {
 }
 
 impl Peak {
-    pub(super) fn of(size_record: &SizeRecord) -> Self {
+    pub(crate) fn of(size_record: &SizeRecord) -> Self {
         Self::Known(Box::new(size_record.without_measurements()))
     }
 
-    pub(super) const fn bytes(&self) -> u64 {
+    pub(crate) const fn bytes(&self) -> u64 {
         match self {
             Self::Known(size_record) => size_record.record_bytes,
             Self::OnlySize { bytes, .. } => *bytes,
         }
     }
 
-    pub(super) const fn time(&self) -> ClusterTime {
+    pub(crate) const fn time(&self) -> ClusterTime {
         match self {
             Self::Known(size_record) => size_record.time,
             Self::OnlySize { from, .. } => *from,
@@ -59,7 +59,7 @@ impl Peak {
 }
 
 impl Peaks {
-    pub(super) fn of(size_record: &SizeRecord) -> Self {
+    pub(crate) fn of(size_record: &SizeRecord) -> Self {
         let mut sizes = SizeCounts::default();
         sizes.add(size_record.record_bytes, 1);
         let own_bytes = size_record

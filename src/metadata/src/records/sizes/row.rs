@@ -72,10 +72,10 @@ pub struct SizeRecord {
     pub(super) delta_position: Option<DeltaPosition>,
     /// What is unusual about the batch.
     #[serde(skip)]
-    pub(super) facts: BatchFacts,
+    pub(crate) facts: BatchFacts,
     /// The times of earlier commits. Most size records have none.
     #[serde(skip)]
-    pub(super) commits: Vec<CommitWindow>,
+    pub(crate) commits: Vec<CommitWindow>,
     /// The fields that a newer release has added.
     #[serde(skip)]
     pub(super) added: AddedFields,
@@ -204,19 +204,19 @@ impl SizeRecord {
     }
 
     /// Whether this is one of the reasons for the write.
-    pub(super) fn has_cause(&self, name: &str) -> bool {
+    pub(crate) fn has_cause(&self, name: &str) -> bool {
         self.cause.split('+').any(|cause| cause == name)
     }
 
     /// Whether the batch changes no lease other than by removing it.
-    pub(super) fn only_removes(&self) -> bool {
+    pub(crate) fn only_removes(&self) -> bool {
         !["grant", "publish", "deny"]
             .iter()
             .any(|name| self.has_cause(name))
     }
 
     /// The format of a whole batch; `None` for a delta.
-    pub(super) fn whole_format(&self) -> Option<Format> {
+    pub(crate) fn whole_format(&self) -> Option<Format> {
         Format::NAMED
             .into_iter()
             .find(|format| format.name() == self.format)

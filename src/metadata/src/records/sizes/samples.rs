@@ -4,8 +4,7 @@
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
-
-use crate::percentile;
+use leasehold_text::percentile;
 
 /// Times are stored as whole tenths of a microsecond.
 pub(super) const TIME_UNITS_PER_MICRO: f64 = 10.0;
@@ -51,7 +50,7 @@ struct TimeSample {
 
 /// The samples of one format. A median can't be calculated from sums, so they are kept one by one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct TimeSamples {
+pub(crate) struct TimeSamples {
     kept: Vec<TimeSample>,
     /// The number of samples that were added.
     added: u64,
@@ -72,7 +71,7 @@ impl From<Vec<TimeSample>> for TimeSamples {
 
 impl TimeSamples {
     /// The sample of a size record, or none if it has no times.
-    pub(super) fn of(naive_bytes: u64, encode_us: Option<f64>, decode_us: Option<f64>) -> Self {
+    pub(crate) fn of(naive_bytes: u64, encode_us: Option<f64>, decode_us: Option<f64>) -> Self {
         if encode_us.is_none() {
             return Self::default();
         }

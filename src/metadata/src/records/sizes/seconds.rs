@@ -40,7 +40,7 @@ struct Second {
 /// The bytes per second of at least one batch. The first and the last second are kept too, because
 /// earlier or later batches can add to them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Seconds {
+pub(crate) struct Seconds {
     first: Second,
     busiest: Second,
     last: Second,
@@ -88,7 +88,7 @@ impl Seconds {
         self.last = later.last;
     }
 
-    pub(super) const fn busiest(&self, is_lower_bound: bool) -> BusiestSecond {
+    pub(crate) const fn busiest(&self, is_lower_bound: bool) -> BusiestSecond {
         BusiestSecond {
             time: self.busiest.start,
             stored_bytes: self.busiest.stored_bytes,

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader};
-
-use crate::percentile::percentile_of_counts;
+use leasehold_text::percentile::percentile_of_counts;
 
 /// A stored bucket keeps up to this many different sizes exactly. Most have only a few, because
 /// successive renewals have the same size.
@@ -16,7 +15,7 @@ const SIGNIFICANT_BITS: u32 = 7;
 
 /// The number of batches for each size in bytes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct SizeCounts {
+pub(crate) struct SizeCounts {
     counts: BTreeMap<u64, u64>,
     /// Whether some sizes are rounded or estimated.
     pub is_estimate: bool,
@@ -37,7 +36,7 @@ impl SizeCounts {
         }
     }
 
-    pub(super) fn percentile(&self, percent: u8) -> Option<u64> {
+    pub(crate) fn percentile(&self, percent: u8) -> Option<u64> {
         let counts = self.counts.iter().map(|(bytes, count)| (*bytes, *count));
         percentile_of_counts(counts, percent)
     }

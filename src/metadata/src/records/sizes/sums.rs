@@ -18,38 +18,38 @@ use crate::records::sizes::seconds::MAX_COUNTED_PAUSE;
 /// `u64::MAX`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct SizeSums {
-    pub(super) batches: u64,
-    pub(super) first: EndValues,
-    pub(super) last: EndValues,
+    pub(crate) batches: u64,
+    pub(crate) first: EndValues,
+    pub(crate) last: EndValues,
     /// Whether the first batch was stored [while its process was
     /// starting](SizeRecord::is_startup).
     pub(super) first_is_startup: bool,
     /// Whether size records were left out because they were damaged.
     pub(super) is_incomplete: bool,
-    pub(super) running: RunningSums,
-    pub(super) max_leases: u64,
-    pub(super) largest_bytes: u64,
-    pub(super) naive_bytes: u64,
-    pub(super) bookkeeping_bytes: u64,
-    pub(super) delta_bytes: u64,
+    pub(crate) running: RunningSums,
+    pub(crate) max_leases: u64,
+    pub(crate) largest_bytes: u64,
+    pub(crate) naive_bytes: u64,
+    pub(crate) bookkeeping_bytes: u64,
+    pub(crate) delta_bytes: u64,
     /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and
     /// the last.
-    pub(super) whole: Series<[u64; 2]>,
+    pub(crate) whole: Series<[u64; 2]>,
     /// Batches that prolonged leases, with the times of the first and the last.
-    pub(super) renewals: Series<ClusterTime>,
-    pub(super) longest_renewal_gap: Duration,
+    pub(crate) renewals: Series<ClusterTime>,
+    pub(crate) longest_renewal_gap: Duration,
     /// Bytes of the encoded batches by the purpose of their write, in this order: renewals,
     /// snapshots, changes of holders, and new or dropped tables.
-    pub(super) purposes: [u64; 4],
+    pub(crate) purposes: [u64; 4],
     /// The batches in each format.
-    pub(super) formats: ByFormat<FormatSums>,
+    pub(crate) formats: ByFormat<FormatSums>,
     /// `None` if there are no batches.
-    pub(super) peaks: Option<Peaks>,
+    pub(crate) peaks: Option<Peaks>,
 }
 
 /// The values that the sums keep of their first and of their last size record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct EndValues {
+pub(crate) struct EndValues {
     pub time: ClusterTime,
     pub leases: u64,
     pub stored_bytes: u64,
@@ -65,7 +65,7 @@ pub(super) struct EndValues {
 /// count. Neither do the batches of a starting process, because the cluster may have been stopped
 /// before them, and because they grant leases that are not granted again every day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct RunningSums {
+pub(crate) struct RunningSums {
     pub time: Duration,
     pub batches: u64,
     pub stored_bytes: u64,
@@ -90,7 +90,7 @@ impl RunningSums {
 /// The number and bytes of the batches of one kind, such as renewals, and a value of the first and
 /// of the last of them. All fields are 0 if there is no such batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Series<T> {
+pub(crate) struct Series<T> {
     pub count: u64,
     pub bytes: u64,
     pub first: T,
@@ -267,13 +267,13 @@ impl SizeSums {
     }
 
     /// Size of all keys and values, bytes.
-    pub(super) const fn stored_bytes(&self) -> u64 {
+    pub(crate) const fn stored_bytes(&self) -> u64 {
         self.record_bytes().saturating_add(self.bookkeeping_bytes)
     }
 
     /// The size up to which a batch needs no explanation: the median, plus the 1 % by which an
     /// estimate of it can be off.
-    pub(super) fn usual_bytes(&self) -> u64 {
+    pub(crate) fn usual_bytes(&self) -> u64 {
         let Some(Peaks { sizes, .. }) = &self.peaks else {
             return 0;
         };
@@ -282,7 +282,7 @@ impl SizeSums {
         median.saturating_add(error)
     }
 
-    pub(super) fn formats(&self) -> ComparedFormats {
+    pub(crate) fn formats(&self) -> ComparedFormats {
         ByFormat::from_fn(|format| self.formats[format].figures(self.batches, self.naive_bytes))
     }
 

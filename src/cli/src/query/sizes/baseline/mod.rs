@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, as_millis};
-use leasehold_metadata::records::sizes::round_width;
+use leasehold_metadata::reports::sizes::round_width;
 use serde::Serialize;
 
 use crate::args::threshold::Threshold;

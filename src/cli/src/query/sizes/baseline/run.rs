@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::records::sizes::{DamagedRange, SizeRequest, SizeSummary};
+use leasehold_metadata::reports::export::SavedSizes;
+use leasehold_metadata::reports::sizes::{DamagedRange, SizeRequest};
+use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_stores::sled::is_store;
-use leasehold_text::size_records::SavedSizes;
 use serde::Serialize;
 
 use crate::baseline_file;

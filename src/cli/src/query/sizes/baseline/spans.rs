@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{SizeBucket, SizeSummary};
+use leasehold_metadata::reports::sizes::SizeBucket;
+use leasehold_metadata::reports::summary::SizeSummary;
 use serde::Serialize;
 
 /// The largest error with which the totals of two runs are shown, as a share of their batches or

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::records::sizes::SizeSummary;
+use leasehold_metadata::reports::summary::SizeSummary;
 
 use crate::query::sizes::baseline::spans::Span;
 

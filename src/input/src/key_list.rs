@@ -3,9 +3,9 @@
 
 use std::io::{BufReader, Read};
 
-use leasehold_format::encoding::{self, to_utf8};
 use leasehold_format::model::ids::shorten;
-use leasehold_metadata::counted::count;
+use leasehold_text::encoding::{self, to_utf8};
+use leasehold_text::numbers::count;
 use thiserror::Error;
 
 use crate::line_reader::{LineError, LineReader};

@@ -15,18 +15,17 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::outages::Outage;
-use crate::records::keys::RecordError;
 use crate::records::outages::{self, OutageFilter};
-use crate::records::read::ReadError;
 use crate::records::sizes::bucket::{MERGED_BUCKET, bucket_start};
 use crate::records::sizes::commits::{self, CommitFigures, CommitWindow};
-use crate::records::sizes::explanation::ExplainedBatch;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::parts::{Part, first_time, for_each_part};
 use crate::records::sizes::peaks::Peak;
 use crate::records::sizes::row::SizeRecord;
-use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
+use crate::records::{ReadError, RecordError};
+use crate::reports::explanation::ExplainedBatch;
+use crate::reports::summary::SizeSummary;
 
 /// Maximum number of buckets (intervals of time) in a report. It is enough for a year in buckets of
 /// 10 minutes, which needs 52,560.

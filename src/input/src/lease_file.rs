@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read};
 
-use leasehold_format::encoding::{Limited, read_limited, to_utf8};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::shorten;
-use leasehold_text::json_lines::{self, JsonLinesError};
+use leasehold_text::encoding::{Limited, read_limited, to_utf8};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 use thiserror::Error;
 
+use crate::json_lines::{self, JsonLinesError};
 use crate::listing::{ColumnNames, Listing, ListingError};
 
 /// The largest file, bytes. It is enough for 4,000,000 leases in the largest format.

@@ -6,13 +6,13 @@
 
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::{ClusterTime, as_millis};
+use leasehold_text::numbers::counted;
 use serde::{Deserialize, Serialize};
 
-use crate::counted::counted;
 use crate::outages::Outage;
-use crate::records::sizes::events::Event;
 use crate::records::sizes::peaks::Peak;
 use crate::records::sizes::row::SizeRecord;
+use crate::reports::events::Event;
 
 /// An event explains the size of a snapshot only if it concerns at least one in this many leases.
 const MIN_SHARE_OF_SNAPSHOT: u64 = 100;

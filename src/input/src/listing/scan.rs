@@ -3,7 +3,7 @@
 use std::io::BufRead;
 
 use leasehold_format::model::ids::shorten;
-use leasehold_metadata::counted::{count, counted};
+use leasehold_text::numbers::{count, counted};
 
 use crate::listing::columns::{Column, ColumnNames};
 use crate::listing::error::ListingError;

@@ -9,14 +9,15 @@ use std::io::{self, Write};
 
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::{ClusterTime, as_millis};
-use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::records::sizes::{
-    ComparedFormats, DamagedRange, ExplainedBatch, SizeBucket, SizeSummary,
-};
+use leasehold_text::time::rfc3339;
 use serde::Deserialize;
 use serde::de::Error;
 
-use crate::time::rfc3339;
+use crate::records::SizeRecord;
+use crate::records::sizes::ComparedFormats;
+use crate::reports::explanation::ExplainedBatch;
+use crate::reports::sizes::{DamagedRange, SizeBucket};
+use crate::reports::summary::SizeSummary;
 
 /// The columns that compare the formats. The CSV of size records and that of buckets have them.
 const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,columnar_is_estimate,\

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::io::BufRead;
 
-use leasehold_text::line_reader::{LineError, LineReader, MAX_LINE_BYTES};
 use memchr::memchr_iter;
 
+use crate::line_reader::{LineError, LineReader, MAX_LINE_BYTES};
 use crate::listing::error::ListingError;
 use crate::listing::layout::DELIMITERS;
 

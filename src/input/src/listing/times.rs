@@ -9,12 +9,13 @@ use std::time::Duration;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::shorten;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
-use leasehold_text::dates::{DateOrder, DateTime, parse_date, parse_digits, parse_ordered_date};
-use leasehold_text::time::{plausible_time, utc_seconds};
+use leasehold_text::time::utc_seconds;
 
+use crate::dates::{DateOrder, DateTime, parse_date, parse_digits, parse_ordered_date};
 use crate::listing::columns::Column;
 use crate::listing::error::ListingError;
 use crate::listing::row::{Row, is_null};
+use crate::time::plausible_time;
 
 /// The units to which a program may have cut the starts, largest first.
 const UNITS: [Duration; 4] = [

@@ -7,14 +7,16 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::quoting::{escape_control, limit_message};
-use leasehold_metadata::counted::count;
+use leasehold_format::quoting::escape_control;
+use leasehold_text::message::limit_message;
+use leasehold_text::numbers::count;
+use leasehold_text::time::utc_seconds;
 use serde::de::DeserializeOwned;
 use serde_json::{Deserializer, Value};
 use thiserror::Error;
 
 use crate::characters::line_at;
-use crate::time::{plausible_time, utc_seconds};
+use crate::time::plausible_time;
 
 /// The largest number of leases that [`parse`] reads.
 pub const MAX_LEASES: u64 = 4_000_000;
@@ -55,7 +57,7 @@ pub fn write(out: &mut dyn Write, batch: &LeaseBatch) -> io::Result<()> {
 }
 
 /// Reads leases from objects or arrays of objects, in a text that has passed
-/// [`to_utf8`](leasehold_format::encoding::to_utf8). An object can have several lines, as `jq`
+/// [`to_utf8`](leasehold_text::encoding::to_utf8). An object can have several lines, as `jq`
 /// prints it. The dictionary of nodes follows the order of the leases.
 pub fn parse(text: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
     parse_at_most(text, MAX_LEASES)

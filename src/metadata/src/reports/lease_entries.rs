@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 
 use leasehold_format::model::lease::{Lease, LeaseState};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A lease and its state.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct LeaseEntry {
     /// State at the time of the response.
     pub state: LeaseState,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::shorten;
 use leasehold_format::model::time::as_millis;
-use leasehold_metadata::counted::counted;
+use leasehold_text::numbers::counted;
 use serde::Serialize;
 
 use crate::listing::columns::{Column, is_same_name};

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde::{Deserialize, Serialize};
 
 use crate::outages::Outage;
-use crate::percentile::MIN_SAMPLES_FOR_P99;
 use crate::records::sizes::commits::CommitFigures;
-use crate::records::sizes::explanation::ExplainedBatch;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
 use crate::records::sizes::seconds::BusiestSecond;
 use crate::records::sizes::sums::{EndValues, SizeSums};
+use crate::reports::explanation::ExplainedBatch;
 
 /// Sums of some size records. Unknown values are null.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -7,10 +7,10 @@ use foldhash::fast::RandomState;
 use indexmap::IndexSet;
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{GroupId, GroupKind, shorten};
-use leasehold_metadata::counted::count;
-use leasehold_text::json_lines::MAX_LEASES;
+use leasehold_text::numbers::count;
 use unicode_normalization::UnicodeNormalization;
 
+use crate::json_lines::MAX_LEASES;
 use crate::listing::columns::Column;
 use crate::listing::error::ListingError;
 use crate::listing::lines::UNCLOSED_QUOTE;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use leasehold_format::encoding::NotText;
+use leasehold_text::encoding::NotText;
 
 use crate::listing::columns::{Column, ColumnNames, MIN_FIELDS, Positions, is_same_name, words};
 use crate::listing::error::ListingError;

@@ -6,8 +6,8 @@
 use std::fmt;
 
 use leasehold_format::codec::Format;
+use leasehold_text::numbers::{count, counted};
 
-use crate::counted::{count, counted};
 use crate::records::facts::{BatchFacts, EndReason, Ending};
 use crate::records::sizes::row::SizeRecord;
 
