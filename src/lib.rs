@@ -229,7 +229,7 @@ pub use leasehold_sim::{
 /// ```
 #[cfg(feature = "import")]
 pub mod import {
-    pub use leasehold_ignite::{
+    pub use leasehold_import::{
         DETECTION_BYTES, DumpCounts, ImportError, Importer, LeaseSettings, MAX_BATCH_BYTES,
         ObjectSummary, Summary, is_dump,
     };

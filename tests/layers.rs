@@ -446,7 +446,7 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
         ("driver", &["leasehold-node", "tokio", "sled", "clap"]),
         ("metadata", &["leasehold-driver", "tokio", "sled", "clap"]),
         ("sim", &io),
-        ("ignite", &["clap", "axum", "rustls"]),
+        ("import", &["clap", "axum", "rustls"]),
         ("embed", &["leasehold-driver", "sled", "clap"]),
         ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
         ("text", &["leasehold-metadata", "tokio", "sled", "clap"]),

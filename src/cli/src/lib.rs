@@ -14,47 +14,12 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-mod abort;
 mod args;
-mod axis;
-mod backup;
-mod backup_contents;
-mod baseline_file;
-mod basis;
 mod build_info;
-mod check;
-mod continuation;
-mod driver;
-mod format_table;
-mod formats;
-mod gate;
-mod generation;
+mod commands;
 mod help;
-mod import;
-mod init;
-mod input;
-mod lease_input;
-mod live;
-mod marks;
-mod node;
-mod outage_table;
 mod output;
-mod output_file;
-mod output_queue;
-mod owner_token;
-mod page;
-mod plan;
-mod printed_warnings;
 mod program;
-mod query;
-mod repeated_warnings;
-mod replay;
-mod run;
-mod scenarios;
-mod service;
 mod signals;
-mod status_text;
-mod store_bench;
-mod stored_text;
 
 pub use crate::program::{main, program};

@@ -16,32 +16,33 @@ use leasehold_format::model::time::WallTime;
 use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::files::NamedFiles;
-use crate::args::usage;
+use crate::args::input_file::suggest_data_flag;
 use crate::args::user_settings::{UserSettings, flag_names};
-use crate::backup::{Backup, Restore};
-use crate::check::Check;
-use crate::driver::DriverArgs;
-use crate::formats::compare::new_process::Job;
-use crate::formats::compare::{self, Compare};
-use crate::formats::inspect::Inspect;
-use crate::formats::{Decode, Encode};
-use crate::import::Import;
-use crate::init::Init;
-use crate::input::suggest_data_flag;
-use crate::node::NodeArgs;
-use crate::output::{CommandError, USAGE_EXIT_CODE};
-use crate::plan::Plan;
-use crate::query::leases::Leases;
-use crate::query::load::Hot;
-use crate::query::nodes::Nodes;
-use crate::query::outages::Outages;
-use crate::query::sizes::Sizes;
-use crate::query::verify::Verify;
-use crate::replay::Replay;
-use crate::run::Run;
-use crate::scenarios::{Completions, Manual, Scenarios};
-use crate::store_bench::StoreBench;
-use crate::{abort, args, build_info, help, output_queue, signals};
+use crate::args::{self, usage};
+use crate::commands::backup::{Backup, Restore};
+use crate::commands::check::Check;
+use crate::commands::compare::new_process::Job;
+use crate::commands::compare::{self, Compare};
+use crate::commands::convert::{Decode, Encode};
+use crate::commands::driver::DriverArgs;
+use crate::commands::hot::Hot;
+use crate::commands::import::Import;
+use crate::commands::init::Init;
+use crate::commands::inspect::Inspect;
+use crate::commands::leases::Leases;
+use crate::commands::node::NodeArgs;
+use crate::commands::nodes::Nodes;
+use crate::commands::outages::Outages;
+use crate::commands::plan::Plan;
+use crate::commands::replay::Replay;
+use crate::commands::run::Run;
+use crate::commands::scenarios::{Completions, Manual, Scenarios};
+use crate::commands::sizes::Sizes;
+use crate::commands::store_bench::StoreBench;
+use crate::commands::verify::Verify;
+use crate::output::{CommandError, USAGE_EXIT_CODE, queue};
+use crate::signals::{self, abort};
+use crate::{build_info, help};
 
 /// A lease manager for cluster metadata: simulate it, run it and measure it
 #[derive(Debug, Parser)]
@@ -188,7 +189,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
             abort::wait_for_removal();
             // Let the queue of log lines drain first, because a full queue would drop the error
             // message.
-            output_queue::flush();
+            queue::flush();
             match error {
                 CommandError::OutputClosed if is_listing => ExitCode::SUCCESS,
                 CommandError::Failed(message) if is_gate => {
@@ -198,7 +199,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
             }
         }
     };
-    output_queue::flush();
+    queue::flush();
     exit_code
 }
 

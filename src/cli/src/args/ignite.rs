@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_embed::http_client::ServerUrl;
-use leasehold_ignite::RestApi;
+use leasehold_import::RestApi;
 use leasehold_text::duration;
 
 use crate::args::password::{check_has_no_password, read_password};

@@ -9,7 +9,7 @@ use leasehold_metadata::catalog::tables::{MAX_GROUPS, Tables};
 use leasehold_metadata::config::{ClusterConfig, Origin, Settings, stored};
 
 use crate::args::settings::HEADING;
-use crate::basis::object_noun;
+use crate::output::basis::object_noun;
 use crate::output::{CommandError, count, counted, wrapped_text};
 
 /// The flag `--leases` of `run` and `plan`.

@@ -1,14 +1,19 @@
 //! Flags that several commands share: settings, store, listening address, token and TLS, protocol
 //! versions.
 
+pub(crate) mod baseline;
 pub(crate) mod environment;
 pub(crate) mod files;
 pub(crate) mod ignite;
+pub(crate) mod input_file;
+pub(crate) mod lease_file;
 pub(crate) mod leases;
 pub(crate) mod operations;
 mod password;
+pub(crate) mod range;
 pub(crate) mod settings;
 pub(crate) mod shell;
+pub(crate) mod source;
 pub(crate) mod store;
 pub(crate) mod threshold;
 pub(crate) mod tls;

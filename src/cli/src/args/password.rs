@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::input::{MAX_SETTINGS_BYTES, read_text};
+use crate::args::input_file::{MAX_SETTINGS_BYTES, read_text};
 use crate::output::CommandError;
 
 /// Refuses `--user NAME:PASSWORD`. The message names `variable` as a place for the password.

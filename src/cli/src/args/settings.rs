@@ -14,7 +14,7 @@ use leasehold_scenario::{Scenario, keys};
 use leasehold_text::duration;
 use serde_json::Value;
 
-use crate::input::{MAX_SETTINGS_BYTES, read_text};
+use crate::args::input_file::{MAX_SETTINGS_BYTES, read_text};
 
 pub(crate) const HEADING: &str =
     "Settings (a default applies if no file or stored cluster has a value)";

@@ -20,12 +20,12 @@ use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile, Sourc
 use toml::Value;
 
 use crate::args::files::NamedFiles;
+use crate::args::input_file::{MAX_SCENARIO_BYTES, read_text};
 use crate::args::settings::{COMMANDS, affects, given_flags};
 use crate::args::store::StoreChoice;
 use crate::args::usage::describe_source;
-use crate::input::{MAX_SCENARIO_BYTES, read_text};
+use crate::commands::scenarios;
 use crate::output::CommandError;
-use crate::scenarios;
 
 /// The settings that the user has given in flags and files, and where they came from.
 #[derive(Clone, Debug, Default)]

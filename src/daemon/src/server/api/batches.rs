@@ -14,6 +14,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_input::time::PastTime;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
+use leasehold_metadata::reports::sizes::summarize;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

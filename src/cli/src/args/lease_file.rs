@@ -1,0 +1,122 @@
+//! The file of leases that `compare`, `encode` and `import` read, and its flags `--columns` and
+//! `--age`.
+
+use std::io::Read;
+use std::time::Duration;
+
+use leasehold_compare::gaps::with_consecutive_partitions;
+use leasehold_format::codec::breakdown::count_gaps;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::DurationExt;
+use leasehold_input::json_lines;
+use leasehold_input::lease_file::LeaseFile;
+use leasehold_input::listing::{ColumnNames, Listing};
+use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
+
+use crate::args::input_file::refuse_delta_or_backup;
+use crate::args::usage::describe_source;
+use crate::output::{CommandError, Context, counted, short_duration, warn};
+
+/// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
+/// much older.
+const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ColumnArgs {
+    /// The header's names for the columns of a CSV or listing, such as
+    /// table=db,partition=id,holder=owner. The other columns are start, expiration and role
+    /// [default: the names that common databases use]
+    #[arg(long, value_name = "COLUMN=NAME,…")]
+    columns: Option<ColumnNames>,
+}
+
+impl ColumnArgs {
+    /// Reads the file `name` from `input`. If it is binary, it may have `max_binary_bytes`.
+    pub(crate) fn read(
+        &self,
+        name: &str,
+        input: &mut dyn Read,
+        max_binary_bytes: u64,
+    ) -> Result<LeaseFile, CommandError> {
+        let columns = self.columns.clone().unwrap_or_default();
+        let file = LeaseFile::read(input, &columns, max_binary_bytes).context(name)?;
+        if let LeaseFile::Binary(bytes) = &file {
+            refuse_delta_or_backup(name, bytes)?;
+        }
+        if !matches!(file, LeaseFile::Listing(_)) {
+            self.warn_if_given();
+        }
+        Ok(file)
+    }
+
+    /// Call this if the input has no columns.
+    pub(crate) fn warn_if_given(&self) {
+        if self.columns.is_some() {
+            warn("--columns has no effect, because the input is no CSV or listing");
+        }
+    }
+}
+
+/// The flag `--age` of `encode` and `import`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AgeArgs {
+    /// Give each lease without a start a random age of up to this time [default: 30d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    age: Option<Duration>,
+}
+
+impl AgeArgs {
+    pub(crate) fn max_age(&self) -> Duration {
+        self.age.unwrap_or(DEFAULT_AGE)
+    }
+
+    /// Warns if the flag is given, although no age has been `assumed`.
+    pub(crate) fn warn_if_unused(&self, assumed: Option<AssumedAges>) {
+        if self.age.is_some() && assumed.is_none() {
+            warn("--age has no effect, because each lease has a start");
+        }
+    }
+}
+
+pub(crate) fn parse_age(text: &str) -> Result<Duration, String> {
+    let age = leasehold_text::duration::parse(text).map_err(|error| describe_source(&error))?;
+    if age > MAX_AGE {
+        return Err("the age must be at most 50 years".to_owned());
+    }
+    // Round down to milliseconds, the resolution of lease times. Otherwise two different ages in a
+    // list could give the same batch.
+    Ok(Duration::from_millis(age.millis()))
+}
+
+/// Warns if the JSON lines of the file `name` have probably not given the intended batch.
+pub(crate) fn warn_of_json(name: &str, batch: &LeaseBatch) {
+    if let Some(problem) = json_lines::warning(batch) {
+        warn(format_args!("{name}: {problem}"));
+    }
+}
+
+/// The batch that `compare` measures for a listing, and sentences on how it was made. Prints the
+/// warnings for the file `name`.
+pub(crate) fn batch_of_listing(
+    name: &str,
+    listing: &Listing,
+    max_age: Duration,
+) -> Result<(LeaseBatch, Vec<String>), CommandError> {
+    for problem in listing.warnings() {
+        warn(format_args!("{name}: {problem}"));
+    }
+    let mut batch = listing.to_batch(max_age).context(name)?;
+    let mut notes = listing.summary().notes();
+    if let Some(ages) = listing.assumed_ages(max_age) {
+        notes.push(format!(
+            "The file has no `start` for {}, so the ages are assumed to be random, up to {} (--age).",
+            counted(ages.leases, "lease"),
+            short_duration(max_age)
+        ));
+    }
+    if count_gaps(&batch) > 0 {
+        batch = with_consecutive_partitions(&batch);
+        notes.push("The partitions of each table are numbered from 0, without gaps.".to_owned());
+    }
+    Ok((batch, notes))
+}

@@ -1,0 +1,683 @@
+//! Where a command reads leases and statistics: a running instance, a data directory or an etcd.
+//!
+//! These commands never create a directory and never write to a store.
+//!
+//! An *instance* is a running `leasehold run` or `leasehold driver`. It locks its data directory,
+//! and leaves an *instance file* there with its URL. This module finds out which [`Source`] a
+//! command has: it connects to the instance if one runs, and otherwise opens the store itself.
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use hyper::{Method, StatusCode};
+use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
+use leasehold_daemon::server::api::leases::store_time;
+use leasehold_daemon::server::api::query::StoreQuery;
+use leasehold_daemon::server::extract::ApiError;
+use leasehold_daemon::store_client::OpenStore;
+use leasehold_embed::bearer::BearerTokens;
+use leasehold_embed::http_client::{
+    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
+};
+use leasehold_embed::tls::Tls;
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{ClusterTime, as_millis};
+use leasehold_metadata::catalog::command::AdminError;
+use leasehold_metadata::records::ReadError;
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
+use leasehold_stores::sled::{SledOptions, SledStore, disk_size, is_in_use};
+use leasehold_text::message::limit_to_one_entry;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::args::read_token;
+use crate::args::shell::{DEFAULT_DATA, data_flag};
+use crate::args::store::EtcdSource;
+use crate::args::tls::{TlsFileArgs, TransportArgs, server_url};
+use crate::commands::service::owner_token;
+use crate::output::{CommandError, Context, warn};
+use crate::signals::abort::Temporaries;
+
+/// Selects a data directory or an etcd.
+#[derive(Debug, Args)]
+pub(crate) struct DataArgs {
+    /// Data directory
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA, group = "source")]
+    data: PathBuf,
+    #[command(flatten)]
+    etcd: EtcdSource,
+    #[command(flatten)]
+    transport: TransportArgs,
+}
+
+/// Selects a running instance, by URL or by its data directory.
+#[derive(Debug, Args)]
+pub(crate) struct InstanceArgs {
+    /// URL of a running instance to query, for example http://127.0.0.1:7117
+    #[arg(long, value_name = "URL", group = "source")]
+    url: Option<String>,
+    /// File with the token for this instance [default: the token that a driver at --url has
+    /// created for you]
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Data directory of the instance
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA, group = "source")]
+    data: PathBuf,
+    #[command(flatten)]
+    tls: TlsFileArgs,
+}
+
+/// Selects a running instance, a data directory or an etcd.
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    #[command(flatten)]
+    instance: InstanceArgs,
+    #[command(flatten)]
+    etcd: EtcdSource,
+}
+
+/// Where a command reads from.
+#[allow(clippy::large_enum_variant, reason = "a command has one source")]
+pub(crate) enum Source {
+    Instance(Client),
+    /// A data directory without a running instance, or an etcd.
+    Store(Arc<dyn Metastorage>),
+}
+
+impl Source {
+    /// Sends a query to the running instance. Without an instance, it answers the query from the
+    /// store, with the same code that the HTTP server uses.
+    pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
+        match self {
+            Self::Instance(client) => client.get_with(&query.path(), query),
+            Self::Store(store) => Ok(query.answer(&**store)?),
+        }
+    }
+
+    /// The names of the cluster's nodes.
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        match self {
+            Self::Instance(client) => client.nodes(),
+            Self::Store(store) => Ok(read_catalog(&**store)
+                .map_err(read_error)?
+                .map_or(Vec::new(), |catalog| catalog.members().names())),
+        }
+    }
+
+    /// The cluster time of the running instance, or else the last time that was written to the
+    /// store.
+    pub(crate) fn cluster_time(&self) -> Result<ClusterTime, CommandError> {
+        match self {
+            Self::Instance(client) => Ok(client.status()?.time),
+            Self::Store(store) => store_time(&**store, None).map_err(read_error),
+        }
+    }
+}
+
+impl SourceArgs {
+    /// The URL, the etcd or the data directory, for the title of a page.
+    pub(crate) fn name(&self) -> String {
+        // The fragment of a URL that was copied from the dashboard can have a token.
+        let url = self
+            .instance
+            .url
+            .as_ref()
+            .and_then(|url| url.split('#').next());
+        match (url, self.etcd.address()) {
+            (Some(url), _) => url.to_owned(),
+            (None, Some(address)) => address.to_string(),
+            (None, None) => self.instance.data.display().to_string(),
+        }
+    }
+
+    /// The space that the store of the data directory takes, bytes. `None` for a URL or an etcd, or
+    /// if there is no such store.
+    pub(crate) fn disk_bytes(&self) -> Option<u64> {
+        if self.instance.url.is_some() || self.etcd.address().is_some() {
+            return None;
+        }
+        disk_size(&store_path(&self.instance.data)).ok()
+    }
+
+    /// The instance of `--url`, or the one that runs on the data directory.
+    pub(crate) fn running_instance(&self) -> Result<Option<Client>, CommandError> {
+        if self.instance.url.is_some() {
+            return self.instance.client();
+        }
+        let instance =
+            Instance::read(&self.instance.data).filter(|_| self.etcd.address().is_none());
+        // The instance file alone proves nothing: a killed process leaves it behind, and another
+        // program may have taken its address. `open_data` also checks that the store is locked.
+        Ok(match instance.map(|_| open_data(&self.instance.data)) {
+            Some(Ok(Source::Instance(client))) => Some(client),
+            _ => None,
+        })
+    }
+
+    /// The etcd or the data directory, for a command that writes to it.
+    pub(crate) fn store_kind(&self) -> Result<StoreKind, CommandError> {
+        let data = &self.instance.data;
+        self.etcd.kind(self.instance.tls.transport)?.map_or_else(
+            || ensure_restored(data).map(|()| StoreKind::Sled(data.clone())),
+            Ok,
+        )
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory. If there is
+    /// none, opens the etcd or the directory itself.
+    pub(crate) fn open(&self) -> Result<Source, CommandError> {
+        if let Some(client) = self.instance.client()? {
+            return Ok(Source::Instance(client));
+        }
+        if let Some(store) = self.etcd.open_to_read(self.instance.tls.transport)? {
+            return Ok(Source::Store(store));
+        }
+        open_data(&self.instance.data)
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory.
+    pub(crate) fn instance(&self) -> Result<Client, CommandError> {
+        match self.etcd.address() {
+            Some(address) => Err(CommandError::Usage(format!(
+                "this command requires a running instance: replace --store {address} with --url URL"
+            ))),
+            None => self.instance.open(),
+        }
+    }
+}
+
+/// Like [`connect_or_open`], but warns if the leaseholders in the store are not real. That is the
+/// case after an import from Ignite's REST API, which does not show them.
+pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
+    let source = connect_or_open(data)?;
+    if let Source::Store(store) = &source
+        && let Ok(Some(catalog)) = read_catalog(&**store)
+        && catalog.record().ignite.has_assumed_holders
+    {
+        warn(
+            "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their \
+             history. Import a dump to get the real leases",
+        );
+    }
+    Ok(source)
+}
+
+/// Connects to the instance that runs on a data directory. If there is none, opens the directory.
+pub(crate) fn connect_or_open(data: &Path) -> Result<Source, CommandError> {
+    // If there is an instance file, the instance probably still runs and holds the lock, so don't
+    // wait long for the lock.
+    let first_timeout = match Instance::read(data) {
+        Some(_) => INSTANCE_LOCK_TIMEOUT,
+        None => LOCK_TIMEOUT,
+    };
+    let instance = match open_directory(data, first_timeout) {
+        Err(OpenStoreError::InUse(_, instance)) => instance,
+        result => return Ok(Source::Store(result?)),
+    };
+    let why = match Client::connect(&instance) {
+        Ok(client) => return Ok(Source::Instance(client)),
+        Err(why) => why,
+    };
+    // The instance does not answer, perhaps because it is shutting down. It releases the lock of
+    // the store last, so try the directory again with the full time-out.
+    match open_directory(data, LOCK_TIMEOUT) {
+        Err(OpenStoreError::InUse(data, instance)) => Err(CommandError::Failed(format!(
+            "{} is in use by process {}, which does not answer\nat {}:\n{why}",
+            data.display(),
+            instance.pid,
+            instance.url
+        ))),
+        result => Ok(Source::Store(result?)),
+    }
+}
+
+impl InstanceArgs {
+    /// A client for `--url`, if it is given.
+    fn client(&self) -> Result<Option<Client>, CommandError> {
+        match (&self.url, self.token_file.as_deref()) {
+            // clap misses this conflict if one flag comes before a subcommand and the other after
+            // it, as is possible with `nodes drain`.
+            (Some(_), _) if self.data != Path::new(DEFAULT_DATA) => {
+                let why = "--url and --data both select an instance: give only one of them";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+            (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
+            (None, None) if self.tls.files()?.is_some() => {
+                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --etcd-cacert";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+            (None, None) => Ok(None),
+            (None, Some(_)) => {
+                let why = "--token-file requires --url: the instance of a data directory has a file with its token";
+                Err(CommandError::Usage(why.to_owned()))
+            }
+        }
+    }
+
+    /// Connects to the instance of `--url` or the one that runs on the data directory.
+    pub(crate) fn open(&self) -> Result<Client, CommandError> {
+        if let Some(client) = self.client()? {
+            return Ok(client);
+        }
+        let data = self.data.display();
+        let instance = read_instance_file(&self.data)?;
+        // Connect only if a process holds the lock of the store. A killed instance leaves its file
+        // behind, and another program that has taken its address must not get the token.
+        let is_locked = is_in_use(&store_path(&self.data))?;
+        let why = match instance {
+            Some(instance) if is_locked => match Client::connect(&instance) {
+                Ok(client) => return Ok(client),
+                Err(why) => format!(
+                    "Process {} does not answer at {}:\n{why}\n{WAIT_FOR_START}",
+                    instance.pid, instance.url
+                ),
+            },
+            None if is_locked => format!("Another process has it open.\n{WAIT_FOR_START}"),
+            _ => how_to_start(&self.data),
+        };
+        let verb = if is_locked { "answers" } else { "runs" };
+        Err(CommandError::Failed(format!(
+            "no instance {verb} on {data}.\n{why},\nor set the URL of another instance with --url"
+        )))
+    }
+}
+
+/// The advice if a process has a data directory open, but can't be reached.
+const WAIT_FOR_START: &str = "If that process is starting, wait for it";
+
+/// Names the command that starts an instance on a data directory. That depends on whether the
+/// stored cluster is simulated or real.
+fn how_to_start(data: &Path) -> String {
+    if is_empty(&store_path(data)) {
+        return how_to_create(data);
+    }
+    let flag = data_flag(data);
+    let store = open_directory(data, INSTANCE_LOCK_TIMEOUT).ok();
+    match store.and_then(|store| read_catalog(&*store).ok()?) {
+        Some(catalog) if catalog.record().is_for_real_processes() => {
+            format!("Start one with `leasehold driver{flag}`")
+        }
+        Some(_) => format!("Start one with `leasehold run{flag}`"),
+        // The kind of cluster is unknown, so suggest both commands. If the cluster record is
+        // unreadable, either of them reports why.
+        None => format!("Start one with `leasehold run{flag}` or `leasehold driver{flag}`"),
+    }
+}
+
+/// Names the commands that create a cluster in a data directory.
+fn how_to_create(data: &Path) -> String {
+    let flag = data_flag(data);
+    format!(
+        "Start a simulated cluster with `leasehold run{flag}`,\n\
+         create a real one with `leasehold init{flag}`"
+    )
+}
+
+impl DataArgs {
+    /// Opens the etcd, or the data directory if no instance runs on it.
+    pub(crate) fn open(&self) -> Result<OpenStore, OpenStoreError> {
+        if let Some(store) = self.etcd.open_to_read(self.transport)? {
+            return Ok(OpenStore {
+                store,
+                sled: None,
+                is_shared: true,
+            });
+        }
+        let sled = open_directory(&self.data, LOCK_TIMEOUT)?;
+        Ok(OpenStore {
+            store: sled.clone(),
+            sled: Some(sled),
+            is_shared: false,
+        })
+    }
+}
+
+/// Reads the file with which a running instance announces its URL in the data directory. Returns
+/// `None` if there is no such file, and fails if the directory itself does not exist.
+fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
+    if data.is_dir() {
+        return Ok(Instance::read(data));
+    }
+    let name = data.display();
+    Err(CommandError::Failed(if data.exists() {
+        format!("{name} is a file, not a data directory")
+    } else {
+        format!(
+            "there is no directory {name}.\n{},\nor select another directory with --data DIR",
+            how_to_create(data)
+        )
+    }))
+}
+
+/// Time to wait for the lock of a directory. A process may release it only some time after it has
+/// closed the store.
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time to wait for the lock of a directory on which an instance probably runs.
+const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// Opens a data directory on which no instance runs.
+pub(crate) fn open_directory(
+    data: &Path,
+    lock_timeout: Duration,
+) -> Result<Arc<SledStore>, OpenStoreError> {
+    let instance = read_instance_file(data)?;
+    let options = SledOptions {
+        lock_timeout,
+        ..SledOptions::default()
+    };
+    let name = data.display();
+    let register = |mut temporaries: Temporaries, copy: &Path| temporaries.add(copy, None);
+    let opened =
+        SledStore::open_to_read_guarded(store_path(data), options, Temporaries::lock, register);
+    if opened.is_err() {
+        ensure_restored(data)?;
+    }
+    let why = match (opened, instance) {
+        (Ok(store), _) => return Ok(Arc::new(store)),
+        (Err(StoreError::Damaged(why)), _) => return Err(OpenStoreError::Damaged(why)),
+        (Err(StoreError::Locked(_)), Some(instance)) => {
+            return Err(OpenStoreError::InUse(data.to_owned(), Box::new(instance)));
+        }
+        (Err(StoreError::Locked(_)), None) => format!(
+            "{name} is in use by another process, which has no instance file: if it is starting, wait. \
+             Otherwise end it, or query it with --url"
+        ),
+        (Err(_), _) if is_empty(&store_path(data)) => format!(
+            "nothing is stored in {name}.\n{},\nor select another directory with --data DIR",
+            how_to_create(data)
+        ),
+        (Err(error), _) => error.to_string(),
+    };
+    Err(CommandError::Failed(why).into())
+}
+
+/// Prefix of the temporary directory in which `restore` and `import` build a store, before they
+/// give it its final name.
+pub(crate) const TEMP_PREFIX: &str = ".restoring-";
+
+/// Fails if a data directory has an unfinished restore or import instead of a store.
+pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
+    let mut entries = fs::read_dir(data).into_iter().flatten().flatten();
+    let is_temporary =
+        |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
+    if store_path(data).exists() || !entries.any(is_temporary) {
+        return Ok(());
+    }
+    let why = "the directory contains an unfinished restore or import: if that has ended, repeat \
+               it, or choose another directory with --data";
+    Err(CommandError::with_context(data.display(), why))
+}
+
+/// Whether a directory has no files, or does not exist.
+fn is_empty(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut files) => files.next().is_none(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// Why a data directory or an etcd can't be opened.
+pub(crate) enum OpenStoreError {
+    /// The whole store is damaged.
+    Damaged(Reason),
+    /// An instance runs on the directory.
+    InUse(PathBuf, Box<Instance>),
+    Other(CommandError),
+}
+
+impl From<CommandError> for OpenStoreError {
+    fn from(error: CommandError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<OpenStoreError> for CommandError {
+    fn from(error: OpenStoreError) -> Self {
+        match error {
+            OpenStoreError::Damaged(why) => read_error(StoreError::Damaged(why).into()),
+            OpenStoreError::InUse(data, instance) => Self::Failed(format!(
+                "{} is in use by process {} at {}: end it first, or use `leasehold backup` and \
+                 `leasehold restore` to work on a copy",
+                data.display(),
+                instance.pid,
+                instance.url
+            )),
+            OpenStoreError::Other(error) => error,
+        }
+    }
+}
+
+/// Adds a hint to errors that may be caused by compaction or by damaged data.
+pub(crate) fn read_error(error: ReadError) -> CommandError {
+    ApiError::from(error).into()
+}
+
+impl From<ApiError> for CommandError {
+    fn from(error: ApiError) -> Self {
+        match error.status {
+            StatusCode::BAD_REQUEST => Self::Usage(error.detail),
+            _ => Self::Failed(error.detail),
+        }
+    }
+}
+
+/// The largest response that the client reads into memory. It is far above the size of any page of
+/// results.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
+
+/// How long the client waits for the status line and the headers of a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time-out for the health check of an instance that may have ended.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// HTTP client for one running instance.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    /// The token that the user has given. The token that a driver has created is not kept here,
+    /// because it must not be sent to the nodes.
+    token: Option<BearerTokens>,
+    tls: Tls,
+    server: ServerUrl,
+    http: BlockingHttpClient,
+}
+
+/// The fields of `/v1/status` that commands read.
+#[derive(Deserialize)]
+pub(crate) struct StatusSummary {
+    #[serde(with = "as_millis")]
+    time: ClusterTime,
+    /// Number of partitions.
+    pub groups: u64,
+    nodes: Vec<NamedNode>,
+    pub compaction_warning: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct NamedNode {
+    name: NodeName,
+}
+
+impl Client {
+    /// `url` is a [`ServerUrl`], which has `https` if `tls` is enabled. Without `token_file`, the
+    /// client sends the token that a driver at this address has created for this user, if any.
+    pub(crate) fn new(
+        url: &str,
+        token_file: Option<&Path>,
+        tls: &Tls,
+    ) -> Result<Self, CommandError> {
+        let token = token_file.map(read_token).transpose()?;
+        let mut server = server_url(url, tls)?;
+        let mut sent_token = token.clone();
+        if token.is_none()
+            && !server.has_path()
+            && let Some(address) = server.socket_address()
+            && let Some(found) = owner_token::find(address)
+        {
+            sent_token = Some(found);
+            // `localhost` may lead to [::1] first, where another user can listen on the same port.
+            // With TLS, the certificate identifies the server.
+            if !server.is_https() {
+                server = ServerUrl::new(address, tls);
+            }
+        }
+        if sent_token.is_some() {
+            server.check_transport("token", tls)?;
+        }
+        let http = BlockingHttpClient::new(sent_token.as_ref(), tls, RESPONSE_TIMEOUT);
+        Ok(Self {
+            token,
+            tls: tls.clone(),
+            server,
+            http: http.map_err(|error| {
+                CommandError::with_context("can't start the async runtime", error)
+            })?,
+        })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.server.as_str()
+    }
+
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    /// A client with the same token and certificates, for the nodes of the instance.
+    pub(crate) fn async_client(&self) -> HttpClient {
+        HttpClient::new(self.token.as_ref(), &self.tls, RESPONSE_TIMEOUT)
+    }
+
+    /// Connects to the instance of an instance file. Fails if it does not answer; a response that
+    /// reports bad health is enough.
+    fn connect(instance: &Instance) -> Result<Self, String> {
+        let tls = instance.tls.as_ref().map(|files| Tls::load(files, false));
+        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        // The URL is an address of this machine. If it has neither TLS nor a loopback address, the
+        // instance was started with --insecure-transport.
+        let tls = tls
+            .unwrap_or_default()
+            .for_own_server()
+            .with_insecure_transport();
+        let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
+        let mut client = client.map_err(CommandError::message)?;
+        client.http.set_instance_id(&instance.id);
+        let health = client.http.with_timeout(HEALTH_TIMEOUT);
+        match health.get(&client.server, "/healthz") {
+            Ok(_)
+            | Err(
+                HttpError::Refused(StatusCode::SERVICE_UNAVAILABLE, _)
+                | HttpError::Status(StatusCode::SERVICE_UNAVAILABLE),
+            ) => Ok(client),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
+        let nodes = self.status()?.nodes.into_iter();
+        Ok(nodes.map(|node| node.name).collect())
+    }
+
+    pub(crate) fn status(&self) -> Result<StatusSummary, CommandError> {
+        self.get("/v1/status", &[])
+    }
+
+    /// Gets a JSON document.
+    pub(crate) fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, CommandError> {
+        self.get_with(path, &query)
+    }
+
+    /// Gets a JSON document, with the fields of `query` as the parameters of the URL.
+    fn get_with<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+    ) -> Result<T, CommandError> {
+        let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
+        let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
+        let response =
+            self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
+        let body = self.read_body(response)?;
+        serde_json::from_slice(&body).map_err(|error| {
+            failed(&format!(
+                "this is not `leasehold run` or `leasehold driver` of this release: check that the URL is not \
+                 that of a node ({path}: {})",
+                limit_to_one_entry(&error.to_string())
+            ))
+        })
+    }
+
+    /// Gets a response of unlimited length.
+    pub(crate) fn stream(&self, path: &str) -> Result<impl BufRead + use<>, CommandError> {
+        Ok(BufReader::new(self.request(Method::GET, path)?))
+    }
+
+    /// Sends a request without a body.
+    pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
+        let is_command = method != Method::GET;
+        self.check(self.http.request(method, &self.server, path), is_command)
+    }
+
+    /// Sends a JSON document, and gets one.
+    pub(crate) fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, CommandError> {
+        let body = serde_json::to_vec(body).context(self.url())?;
+        let response = self.check(self.http.post_json(&self.server, path, body), true)?;
+        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES))
+            .map_err(|error| self.outcome_unknown(&error))
+    }
+
+    fn check(
+        &self,
+        response: Result<BodyReader, HttpError>,
+        is_command: bool,
+    ) -> Result<BodyReader, CommandError> {
+        response.map_err(|error| match error.with_token_hint() {
+            HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
+            // The request changes the cluster, and a proxy may answer with a server error after it
+            // has passed the request on. So the change may have happened.
+            HttpError::Status(status) if is_command && status.is_server_error() => {
+                self.outcome_unknown(&format!("it answers {status}"))
+            }
+            HttpError::Unreachable(reason) if is_command => self.outcome_unknown(&reason),
+            error => CommandError::with_context(self.url(), error),
+        })
+    }
+
+    fn outcome_unknown(&self, reason: &dyn Display) -> CommandError {
+        let reason = limit_to_one_entry(&reason.to_string());
+        CommandError::with_context(self.url(), AdminError::outcome_unknown(&reason))
+    }
+
+    /// Reads a whole response.
+    pub(crate) fn read_body(&self, response: impl Read) -> Result<Vec<u8>, CommandError> {
+        let mut body = Vec::new();
+        let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut body);
+        if read.context(self.url())? as u64 > MAX_RESPONSE_BYTES {
+            let why = format!("the response has more than {MAX_RESPONSE_BYTES} bytes");
+            return Err(CommandError::with_context(self.url(), why));
+        }
+        Ok(body)
+    }
+}
+
+/// Escapes a text for the path of a URL.
+pub(crate) fn percent_encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}

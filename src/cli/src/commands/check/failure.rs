@@ -1,0 +1,78 @@
+//! [`Failure`]: the moment of a run at which the page of `check --html` opens if an expectation is
+//! not met.
+
+use std::time::Duration;
+
+use leasehold_format::model::time::DurationExt;
+use leasehold_scenario::{Limit, Measure};
+use leasehold_sim::expectations::ExpectationResult;
+use leasehold_sim::worst_moments::Moment;
+use serde_json::{Value, json};
+
+use crate::commands::check::expectations;
+use crate::output::precise_duration;
+
+/// An expectation that is not met, and the worst moment of its worst seed.
+#[derive(Clone, Copy)]
+pub(crate) struct Failure<'a> {
+    result: &'a ExpectationResult,
+    pub moment: Moment,
+}
+
+impl<'a> Failure<'a> {
+    /// `None` if all expectations are met, or if no single moment is to blame.
+    pub(crate) fn of(results: &'a [ExpectationResult]) -> Option<Self> {
+        let result = expectations::first_unmet(results).filter(|result| result.is_failed())?;
+        Some(Self {
+            result,
+            moment: result.worst_moment?,
+        })
+    }
+
+    /// What has happened at that moment, as a noun.
+    const fn name(&self) -> &'static str {
+        match self.result.measure {
+            Measure::Unserved => "longest outage",
+            Measure::Margin => "smallest margin",
+            Measure::Expiries => "first lapse",
+            Measure::Moves => "first move",
+            Measure::BytesPerDay => "worst moment",
+        }
+    }
+
+    /// The sentence above the chart.
+    pub(crate) fn describe(&self) -> String {
+        let Moment { group, from, to } = self.moment;
+        let partition = group.map_or(String::new(), |group| format!(" in {group}"));
+        let time = if from == to {
+            format!("at {}", seconds(from))
+        } else {
+            let length = precise_duration(self.moment.length());
+            format!(
+                "from {} to {}, which is {length}",
+                seconds(from),
+                seconds(to)
+            )
+        };
+        format!("The {} of this seed is{partition} {time}.", self.name())
+    }
+
+    /// The data from which `page.js` marks the failure. The red line is at `limit`, which for an
+    /// outage is the time by which it had to end.
+    pub(crate) fn to_json(self) -> Value {
+        let Moment { from, to, .. } = self.moment;
+        let limit_text = format!("limit: {}", expectations::limit(self.result));
+        let (limit, label) = match (self.result.measure, self.result.limit) {
+            (Measure::Unserved, Limit::AtMost(max)) => {
+                (from.micros().saturating_add(max), limit_text)
+            }
+            _ => (from.micros(), format!("{}, {limit_text}", self.name())),
+        };
+        json!({ "from": from.micros(), "to": to.micros(), "limit": limit, "label": label })
+    }
+}
+
+/// A time of the run, as the chart shows it.
+fn seconds(time: Duration) -> String {
+    format!("{}.{:03} s", time.as_secs(), time.subsec_millis())
+}

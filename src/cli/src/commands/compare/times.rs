@@ -1,0 +1,156 @@
+//! Helpers that all reports of `compare` share: the progress bar, the formatting of measured times,
+//! and the warnings that the times may be unreliable. A measurement repeats its work many times,
+//! and each repetition is a *round*.
+
+use std::time::SystemTime;
+
+use indicatif::ProgressBar;
+use leasehold_compare::codec::{CodecErrorKind, CodecTimes};
+use leasehold_compare::rounds::Rounds;
+use leasehold_compare::timing::{Measurement, OnProgress, Timing};
+use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
+use serde_json::{Value, json};
+
+use crate::build_info;
+use crate::commands::compare::entry::Conditions;
+use crate::output::{CommandError, Table, print, print_json, rounded_time, warn};
+
+/// Shows a progress bar while `measure` runs.
+pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
+    let bar = ProgressBar::new(100);
+    let result = measure(&mut |done| bar.set_position((done * 100.0) as u64));
+    bar.finish_and_clear();
+    result
+}
+
+/// The number of rounds of several measurements: `301 rounds`, or `5 to 301 rounds`.
+pub(super) fn describe_rounds(rounds: &[Rounds]) -> String {
+    let counts = rounds.iter().map(|rounds| rounds.count);
+    let fewest = counts.clone().min().unwrap_or_default();
+    let most = counts.max().unwrap_or_default();
+    if fewest == most {
+        format!("{most} rounds")
+    } else {
+        format!("{fewest} to {most} rounds")
+    }
+}
+
+/// The warning for the first measurement during which the machine was busy.
+fn busy_warning(rounds: &[Rounds]) -> Option<String> {
+    rounds.iter().find_map(|rounds| rounds.busy_warning())
+}
+
+/// The warning if any of the measurements includes page faults.
+pub(super) fn page_fault_warning(rounds: &[Rounds]) -> Option<&'static str> {
+    rounds.iter().find_map(|rounds| rounds.page_fault_warning())
+}
+
+/// Warns if the measured times are unreliable. The warning about page faults goes into a text
+/// report itself, because running the command again would not help. All other warnings go to
+/// standard error.
+pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), CommandError> {
+    match page_fault_warning(rounds) {
+        Some(warning) if is_text => print(&format!("\nWarning: {warning}\n"))?,
+        Some(warning) => warn(warning),
+        None => {}
+    }
+    if let Some(warning) = busy_warning(rounds) {
+        warn(warning);
+    }
+    Ok(())
+}
+
+/// Adds the fields of the [`Conditions`] to a JSON object.
+pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
+    if let (Some(object), Value::Object(fields)) =
+        (object.as_object_mut(), json!(Conditions::of(rounds)))
+    {
+        object.extend(fields);
+    }
+    object
+}
+
+/// A JSON object with the name of a format, and its figures or why it has none.
+pub(super) fn result_json(name: &str, result: &Result<Measurement, CodecErrorKind>) -> Value {
+    match result {
+        Ok(measured) => json!({
+            "format": name,
+            "bytes": measured.bytes,
+            "encode_us": micros_json(measured.encode),
+            "decode_us": micros_json(measured.decode),
+        }),
+        Err(error) => json!({"format": name, "error": error.to_string()}),
+    }
+}
+
+/// The value of a field such as `encode_us`.
+pub(super) fn micros_json(timing: Timing) -> Value {
+    let p99 = timing.p99.map(|seconds| seconds * 1e6);
+    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": p99})
+}
+
+/// The 99th percentile in a table. A dash if there were too few rounds.
+pub(super) fn p99_text(timing: Timing) -> String {
+    timing.p99.map_or("-".to_owned(), rounded_time)
+}
+
+/// A table with the shortest time, the median and the 99th percentile of each named measurement.
+/// `heading` is the title of the names.
+pub(super) fn time_table(heading: &str, rows: &[(String, Measurement)]) -> String {
+    let has_p99 = rows.iter().any(|(_, entry)| entry.encode.p99.is_some());
+    Table::of(rows)
+        .left(&format!("\n{heading}"), |(name, _)| name.clone())
+        .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
+        .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
+        .right("\np99", |(_, entry)| p99_text(entry.encode))
+        .only_if(has_p99)
+        .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
+        .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
+        .right("\np99", |(_, entry)| p99_text(entry.decode))
+        .only_if(has_p99)
+        .text()
+}
+
+/// The [`time_table`] that `--rounds` adds to a report which otherwise shows only medians. It
+/// begins with an empty line, and is left out if `rounds`, the value of that flag, is too low for a
+/// 99th percentile.
+pub(super) fn percentiles_text(
+    rounds: Option<u32>,
+    heading: &str,
+    rows: &[(String, Measurement)],
+) -> String {
+    if rounds.is_some_and(|rounds| rounds as usize >= MIN_SAMPLES_FOR_P99) {
+        format!("\n{}", time_table(heading, rows))
+    } else {
+        String::new()
+    }
+}
+
+/// The name and the figures of each codec that could be measured.
+pub(super) fn measurements(times: &CodecTimes) -> Vec<(String, Measurement)> {
+    let results = times.results.iter();
+    results
+        .filter_map(|codec| Some((codec.name.clone(), *codec.result.as_ref().ok()?)))
+        .collect()
+}
+
+/// Prints a JSON object of results, and adds the program's version, the date and the processor.
+#[allow(clippy::disallowed_methods, reason = "the date of a measurement")]
+pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
+    results["version"] = json!(env!("CARGO_PKG_VERSION"));
+    results["commit"] = json!(build_info::commit());
+    results["date"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
+    results["processor"] = json!(processor());
+    print_json(&results)
+}
+
+/// The model of the processor, or its architecture where the system names no model.
+pub(super) fn processor() -> String {
+    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = info
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    model
+        .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
+        .to_owned()
+}

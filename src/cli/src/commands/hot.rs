@@ -1,0 +1,628 @@
+//! `leasehold hot`: prints the load of nodes, tables and keys, and proposes where to split tables.
+//!
+//! Nodes add up the cost of their requests in *windows* of 10 s, and the command asks a running
+//! instance for the latest one. With `--file` it computes the same key statistics from a list of
+//! keys instead.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_daemon::server::api::{
+    HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, Window,
+};
+use leasehold_format::model::ids::ObjectId;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_input::key_list;
+use leasehold_sim::cluster::{READ_COST, WRITE_COST};
+use leasehold_sketch::key::MAX_KEY_LEN;
+use leasehold_sketch::quantiles::MAX_WEIGHT;
+use leasehold_sketch::split::WeightDistribution;
+use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
+use serde::Serialize;
+
+use crate::args::input_file::Input;
+use crate::args::source::{Client, InstanceArgs};
+use crate::output::live::exit_on_signal;
+use crate::output::{
+    CommandError, Context, Table, count, counted, decimal, print_message, print_with,
+    short_duration, utc_seconds, warn, write_json,
+};
+
+/// How often `--watch` asks the instance for new statistics.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest time that the command waits for the nodes to report the requests of the current 10 s
+/// window.
+const MAX_WAIT: Duration = Duration::from_secs(12);
+
+/// Show the load of nodes, tables and keys, and where to split
+///
+/// The command queries a running instance. Each node adds up the cost of its requests in windows of
+/// 10 s. With simulated clients, a read costs 1 and a write costs 4. These sums are exact, but the
+/// shares of single keys are estimated from a sample.
+///
+/// The report covers the latest window that had requests, and says how old it is. If the node
+/// processes have not reported any requests yet, the command waits until the current window ends.
+///
+/// With --file, the command instead finds the hot keys and split points in a file of any size.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold hot
+  leasehold hot table/7 --parts 16
+  leasehold hot --watch
+  leasehold hot --file keys.txt --parts 16
+  cut -f 2 access.log | leasehold hot --file - --json
+
+The file has one key per line, optionally followed by a tab and an integer
+weight. Spaces around a key are ignored. Write binary keys in hexadecimal.")]
+pub(crate) struct Hot {
+    /// Show only this table, for example table/7 or zone/1
+    table: Option<ObjectId>,
+    #[command(flatten)]
+    instance: InstanceArgs,
+    /// Number of tables to show
+    #[arg(long, value_name = "N", default_value = "10", conflicts_with = "table",
+        value_parser = clap::value_parser!(u64).range(1..=100))]
+    top: u64,
+    /// Number of parts of equal weight to split a table into
+    #[arg(long, value_name = "N", default_value = "16",
+        value_parser = clap::value_parser!(u64).range(1..=100))]
+    parts: u64,
+    /// Read keys from this file. `-` is standard input
+    #[arg(long, value_name = "FILE",
+        conflicts_with_all = ["table", "top", "watch", "url", "token_file", "data"])]
+    file: Option<PathBuf>,
+    /// Print each new window with requests until interrupted
+    #[arg(long)]
+    watch: bool,
+    /// Show more columns: holders of the hottest partitions, and number of hot keys
+    #[arg(long, conflicts_with_all = ["table", "file", "json"])]
+    wide: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Response of `/v1/hot` or `/v1/hot/{table}`.
+enum HotResponse {
+    All(HotTables),
+    One(HotTableDetails),
+}
+
+impl HotResponse {
+    fn window(&self) -> Option<Window> {
+        match self {
+            Self::All(hot) => hot.window,
+            Self::One(hot) => hot.window,
+        }
+    }
+
+    /// How long to wait until the node processes report their current requests. `None` if the
+    /// response already has requests, or if no such report is expected.
+    fn time_to_wait(&self) -> Option<Duration> {
+        let (is_empty, next_report_in_ms) = match self {
+            Self::All(hot) => (hot.tables.is_empty(), hot.next_report_in_ms),
+            Self::One(hot) => (hot.table.partitions.is_empty(), hot.next_report_in_ms),
+        };
+        let wait_ms = next_report_in_ms.filter(|_| is_empty)?;
+        Some(Duration::from_millis(wait_ms).min(MAX_WAIT))
+    }
+}
+
+impl Hot {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        if let Some(file) = &self.file {
+            let statistics = read_keys(&Input::new(file.clone()), self.parts as usize)?;
+            return print_with(|out| {
+                if self.json {
+                    write_json(out, &statistics)
+                } else {
+                    print_key_file(out, &statistics, self.parts)
+                }
+            });
+        }
+        let client = self.instance.open()?;
+        if self.watch {
+            self.follow(&client)
+        } else {
+            self.print(&self.fetch_requests(&client)?)
+        }
+    }
+
+    /// Fetches the statistics. If they show no requests, the nodes may just not have reported yet,
+    /// so it waits for their next report and fetches again.
+    #[allow(clippy::disallowed_methods, reason = "waits for another process")]
+    fn fetch_requests(&self, client: &Client) -> Result<HotResponse, CommandError> {
+        let response = self.fetch(client)?;
+        let Some(wait) = response.time_to_wait() else {
+            return Ok(response);
+        };
+        print_message(&format!(
+            "no requests are reported yet: waiting {} s for the end of the present window",
+            decimal(wait.as_secs_f64(), 0)
+        ));
+        std::thread::sleep(wait);
+        self.fetch(client)
+    }
+
+    fn fetch(&self, client: &Client) -> Result<HotResponse, CommandError> {
+        let top = self.top.to_string();
+        let parts = self.parts.to_string();
+        let parts = ("parts", &*parts);
+        match self.table {
+            Some(table) => client
+                .get(&format!("/v1/hot/{table}"), &[parts])
+                .map(HotResponse::One),
+            None => client
+                .get("/v1/hot", &[("top", &top), parts])
+                .map(HotResponse::All),
+        }
+    }
+
+    fn print(&self, response: &HotResponse) -> Result<(), CommandError> {
+        print_with(|out| match response {
+            HotResponse::All(hot) if self.json => write_json(out, hot),
+            HotResponse::One(hot) if self.json => write_json(out, hot),
+            _ if response.window().is_none() => writeln!(
+                out,
+                "No statistics yet. Nodes report their requests every 10 s of cluster time. To \
+                 simulate clients, use `leasehold run --requests 2000`, or send requests to \
+                 node processes with `leasehold replay`."
+            ),
+            HotResponse::All(hot) => print_all(out, hot, self.wide),
+            HotResponse::One(hot) => print_one(out, hot, self.parts),
+        })
+    }
+
+    /// Prints each new window until interrupted.
+    #[allow(clippy::disallowed_methods, reason = "waits for another process")]
+    fn follow(&self, client: &Client) -> Result<(), CommandError> {
+        exit_on_signal()?;
+        let mut previous = self.fetch(client)?;
+        self.print(&previous)?;
+        let mut shown = previous.window();
+        loop {
+            std::thread::sleep(POLL_INTERVAL);
+            let latest = self.fetch(client)?;
+            // The nodes report a window one after another, so it is printed one poll after it first
+            // appears.
+            if previous.window() != shown {
+                shown = previous.window();
+                if !self.json {
+                    print_with(|out| writeln!(out))?;
+                }
+                // Prefer the latest response, which is more complete. In a fast simulation it may
+                // already describe a later window, and then the previous response is printed.
+                let is_current = latest.window() == shown;
+                self.print(if is_current { &latest } else { &previous })?;
+            }
+            previous = latest;
+        }
+    }
+}
+
+/// Keys with more characters than this are shortened in the list of hot keys.
+const MAX_KEY_CHARS: usize = 40;
+
+/// Keys with more characters than this are shortened in the overview of all tables, unless `--wide`
+/// is given.
+const MAX_SHORT_KEY_CHARS: usize = 15;
+
+/// Prints the nodes and the tables with the highest cost.
+fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
+    let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
+    let cost = count(hot.cost);
+    if hot.tables.is_empty() {
+        return writeln!(
+            out,
+            "{when}no requests\nNo earlier window had any.\n\n\
+             To simulate clients, use `leasehold run --requests 2000`, or send requests to\n\
+             node processes with `leasehold replay`."
+        );
+    }
+    writeln!(
+        out,
+        "{when}cost {cost}\n{}\n",
+        describe_costs(hot.next_report_in_ms.map(Duration::from_millis))
+    )?;
+    print_nodes(out, &hot.nodes)?;
+    writeln!(out)?;
+    print_tables(out, &hot.tables, wide)?;
+    let with_cost = hot.tables.iter().filter(|table| table.cost > 0);
+    let mut lines = accuracy_notes(with_cost.map(|table| &table.keys));
+    for table in &hot.tables {
+        lines.extend(overloaded_partitions(table));
+    }
+    if let Some(table) = hot.tables.first().filter(|table| table.cost > 0) {
+        lines.push(format!(
+            "`leasehold hot {}` shows where to split this table.",
+            table.table
+        ));
+    }
+    writeln!(out)?;
+    lines.iter().try_for_each(|line| writeln!(out, "{line}"))
+}
+
+/// Prints the partitions and keys of one table.
+fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
+    let table = &hot.table;
+    let cost = count(table.cost);
+    let share = percent(table.share);
+    let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
+    writeln!(
+        out,
+        "{}\n{} cost {cost}, {share} of the total",
+        when.trim_end(),
+        table.table
+    )?;
+    if table.cost == 0 {
+        return Ok(());
+    }
+    writeln!(out)?;
+    Table::of(&table.partitions)
+        .right("partition", |partition| partition.partition.to_string())
+        .right("cost", |partition| count(partition.cost))
+        .right("share", |partition| percent(partition.share))
+        .left("holder", holder)
+        .right("times average node", |partition| {
+            decimal(partition.times_average, 2)
+        })
+        .write(out)?;
+    for line in overloaded_partitions(table) {
+        writeln!(out, "{line}")?;
+    }
+    writeln!(out)?;
+    print_keys(out, &table.keys, parts)
+}
+
+/// Prints the statistics of `--file`.
+fn print_key_file(
+    out: &mut impl Write,
+    statistics: &KeyFileStatistics,
+    parts: u64,
+) -> io::Result<()> {
+    let lines = counted(statistics.lines, "key");
+    let weight = count(statistics.weight);
+    writeln!(out, "{lines}, total weight {weight}\n")?;
+    if statistics.truncated > 0 {
+        let truncated = count(statistics.truncated);
+        let limit = count(MAX_KEY_LEN as u64);
+        writeln!(
+            out,
+            "{truncated} keys are longer than {limit} bytes: only their beginnings are compared.\n"
+        )?;
+    }
+    if statistics.weight == 0 {
+        return writeln!(
+            out,
+            "Without any weight, no key is hot, and no split helps."
+        );
+    }
+    print_keys(out, &statistics.keys, parts)
+}
+
+/// The note below the total cost. For real nodes it says when they report next. For a simulation,
+/// where `next_report_in` is `None`, it says what a read and a write cost.
+fn describe_costs(next_report_in: Option<Duration>) -> String {
+    match next_report_in {
+        Some(time) => format!(
+            "Requests of the present window are reported in {} s.",
+            time.millis().div_ceil(1_000)
+        ),
+        None => {
+            format!("With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.")
+        }
+    }
+}
+
+/// The length, the end and the age of a window.
+fn describe_window(window: Option<Window>, now: ClusterTime) -> String {
+    let Some(Window { begin, end }) = window else {
+        return String::new();
+    };
+    let [begin, end] = [begin, end].map(ClusterTime::from_millis);
+    let length = short_duration(end - begin);
+    let age = short_duration((now - end).next_multiple_of(Duration::from_secs(1)));
+    format!(
+        "In the {length} until {} UTC ({age} ago): ",
+        utc_seconds(end)
+    )
+}
+
+fn print_nodes(out: &mut impl Write, nodes: &[NodeCost]) -> io::Result<()> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
+    Table::of(nodes)
+        .left("node", |node| node.name.to_string())
+        .right("leases", |node| count(node.leases))
+        .right("cost", |node| or_dash(node.cost.map(count)))
+        .right("share", |node| or_dash(node.share.map(percent)))
+        .right("times average", |node| {
+            or_dash(node.times_average.map(|times| decimal(times, 2)))
+        })
+        .right("reported", |node| {
+            let age = node.age_ms.map(|age| Duration::from_secs(age / 1_000));
+            or_dash(age.map(|age| format!("{} ago", short_duration(age))))
+        })
+        .write(out)?;
+    for node in nodes {
+        match (&node.error, node.cost) {
+            (Some(why), _) => writeln!(out, "{}: {why}", node.name)?,
+            (None, None) => writeln!(out, "{}: has not reported yet", node.name)?,
+            (None, Some(_)) => {}
+        }
+    }
+    Ok(())
+}
+
+fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Result<()> {
+    let max_key_chars = if wide {
+        MAX_KEY_CHARS
+    } else {
+        MAX_SHORT_KEY_CHARS
+    };
+    Table::of(tables)
+        .left("table", |table| table.table.to_string())
+        .right("cost", |table| count(table.cost))
+        .right("share", |table| percent(table.share))
+        .left("hottest\npartition", |table| {
+            let hottest = table.partitions.first();
+            hottest.map_or_else(String::new, |partition| {
+                format!("{} ({})", partition.partition, percent(partition.share))
+            })
+        })
+        .left("its holder", |table| {
+            table.partitions.first().map_or_else(String::new, holder)
+        })
+        .only_if(wide)
+        .left("hottest\nkey", |table| {
+            let hottest = table.keys.hot.first();
+            hottest.map_or_else(String::new, |hot| {
+                let key = shorten_key(&hot.key, max_key_chars);
+                format!("{key} ({})", percent(hot.share))
+            })
+        })
+        .right("hot keys", |table| count(table.keys.hot.len() as u64))
+        .only_if(wide)
+        .write(out)
+}
+
+/// A line for each partition whose load alone exceeds the average load of a node.
+fn overloaded_partitions(table: &HotTable) -> impl Iterator<Item = String> {
+    let partitions = table
+        .partitions
+        .iter()
+        .filter(|partition| partition.exceeds_node);
+    partitions.map(|partition| {
+        format!(
+            "{}/{} alone has {} times the average load of a node,\nso moving its lease can't help.",
+            table.table,
+            partition.partition,
+            decimal(partition.times_average, 2)
+        )
+    })
+}
+
+/// Prints the hot keys and the split points.
+fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::Result<()> {
+    let Some(evenness) = keys.evenness else {
+        return writeln!(
+            out,
+            "There are no key statistics, because there were too few samples or too many\ntables, or because the \
+             costs were too high."
+        );
+    };
+    if !keys.hot.is_empty() {
+        Table::of(&keys.hot)
+            .left("hot key", |key| shorten_key(&key.key, MAX_KEY_CHARS))
+            .right("share", |key| percent(key.share))
+            .left("", |key| {
+                if keys.unsplittable.contains(key) {
+                    "exceeds one part".to_owned()
+                } else {
+                    String::new()
+                }
+            })
+            .write(out)?;
+        if !keys.unsplittable.is_empty() {
+            writeln!(
+                out,
+                "A split can't help with a key that has more load than a whole part should get."
+            )?;
+        }
+        writeln!(out)?;
+    }
+    let begins = keys
+        .boundaries
+        .iter()
+        .map(|boundary| (&*boundary.key, boundary.position));
+    let begins: Vec<_> = std::iter::once(("", 0.0)).chain(begins).collect();
+    let ends = begins.iter().skip(1).map(|(_, position)| *position);
+    let parts_with_ends = (1_u64..).zip(&begins).zip(ends.chain([1.0]));
+    let rows: Vec<_> = parts_with_ends
+        .map(|((number, (key, begin)), end)| (number, *key, end - begin))
+        .collect();
+    Table::of(&rows)
+        .right("part", |(number, ..)| count(*number))
+        .right("share", |(.., share)| percent(*share))
+        .left("from key", |(_, key, _)| (*key).to_owned())
+        .write(out)?;
+    writeln!(
+        out,
+        "\nThe largest part has {} times the load of one of {parts} equal parts.",
+        decimal(evenness, 2)
+    )?;
+    if (rows.len() as u64) < parts && keys.unsplittable.is_empty() {
+        writeln!(out, "There are too few sampled keys for more parts.")?;
+    }
+    accuracy_notes([keys].into_iter())
+        .iter()
+        .try_for_each(|line| writeln!(out, "{line}"))
+}
+
+/// A line for each reason why the hot keys of these tables may be missing or inexact.
+fn accuracy_notes<'a>(
+    mut tables: impl Iterator<Item = &'a KeyDistribution> + Clone,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    let known = tables.clone().map(|keys| keys.known).fold(1.0, f64::min);
+    if known < 0.995 {
+        notes.push(format!(
+            "Keys are known for as little as {} of a table's cost.",
+            percent(known)
+        ));
+    }
+    let resolution = tables
+        .clone()
+        .map(|keys| keys.resolution)
+        .fold(0.0, f64::max);
+    if resolution > 0.01 {
+        let share = percent((2.0 * resolution).min(1.0));
+        notes.push(format!(
+            "Few keys were kept: shares are rough, and hot keys below {share} may be missing."
+        ));
+    }
+    if tables.any(|keys| keys.has_truncated_key) {
+        let length = count(MAX_KEY_LEN as u64);
+        notes.push(format!(
+            "Keys whose first {length} bytes are equal count as one hot key."
+        ));
+    }
+    notes
+}
+
+fn holder(partition: &HotPartition) -> String {
+    let name = partition.holder.as_deref();
+    name.unwrap_or("none").to_owned()
+}
+
+fn percent(part: f64) -> String {
+    format!("{} %", decimal(part * 100.0, 1))
+}
+
+/// Shortens a key in the middle: long keys often have the same beginning.
+fn shorten_key(key: &str, max: usize) -> String {
+    let length = key.chars().count();
+    if length <= max {
+        return key.to_owned();
+    }
+    let begin: String = key.chars().take(max / 2).collect();
+    let end: String = key.chars().skip(length - (max - max / 2 - 1)).collect();
+    format!("{begin}…{end}")
+}
+
+/// Statistics of the keys in a file.
+#[derive(Debug, Serialize)]
+struct KeyFileStatistics {
+    /// The number of non-empty lines, each of which has one key.
+    lines: u64,
+    /// Sum of the weights of all keys.
+    weight: u64,
+    /// Number of keys longer than [`MAX_KEY_LEN`].
+    truncated: u64,
+    /// Hot keys and split points.
+    keys: KeyDistribution,
+}
+
+/// Reads one key per line, optionally with a tab and a weight.
+fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandError> {
+    let name = input.name();
+    let mut statistics = TableStatistics::new(StatisticsMode::Weight);
+    let mut truncated = 0;
+    let mut add = |key: &str, weight| {
+        let sum = statistics.weight().checked_add(weight);
+        if sum.is_none_or(|sum| sum > MAX_WEIGHT) {
+            return Err(format!("the sum of all weights is above {MAX_WEIGHT}"));
+        }
+        truncated += u64::from(key.len() > MAX_KEY_LEN);
+        statistics.add(key.as_bytes(), weight);
+        Ok(())
+    };
+    let lines = key_list::read(&mut input.open()?, &mut add).context(&name)?;
+    if lines.keys == 0 {
+        return Err(CommandError::with_context(&name, "the file has no keys"));
+    }
+    if let Some(warning) = lines.warning() {
+        warn(format_args!("{name}: {warning}"));
+    }
+    Ok(KeyFileStatistics {
+        lines: lines.keys,
+        weight: statistics.weight(),
+        truncated,
+        keys: KeyDistribution::new(&WeightDistribution::of([&statistics], 1), parts),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_daemon::server::api::KeyCost;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn default_tables_fit_80_columns() {
+        let key = KeyCost {
+            key: "user000000049979".repeat(4),
+            share: 1.0,
+        };
+        let node = NodeCost {
+            name: "cache-node-0012.rack".into(),
+            leases: 1_000_000,
+            cost: Some(98_765_432),
+            share: Some(1.0),
+            times_average: Some(100.0),
+            age_ms: Some(725_000),
+            error: None,
+        };
+        let table = HotTable {
+            table: ObjectId::table(123_456_789),
+            cost: 98_765_432,
+            share: 1.0,
+            partitions: vec![HotPartition {
+                partition: 10_000,
+                cost: 98_765_432,
+                share: 1.0,
+                holder: Some("cache-node-0012.rack".into()),
+                times_average: 100.0,
+                exceeds_node: false,
+            }],
+            keys: KeyDistribution {
+                known: 0.5,
+                resolution: 0.25,
+                has_truncated_key: true,
+                evenness: Some(100.0),
+                hot: vec![key.clone()],
+                unsplittable: vec![key],
+                boundaries: Vec::new(),
+            },
+        };
+        let window = Some(Window {
+            begin: 1_774_000_000_000,
+            end: 1_774_000_010_000,
+        });
+        let mut text = Vec::new();
+        let all = HotTables {
+            time: 1_774_000_012_000,
+            window,
+            next_report_in_ms: Some(10_800),
+            cost: 98_765_432,
+            nodes: vec![node],
+            tables: vec![table.clone()],
+        };
+        print_all(&mut text, &all, false).unwrap();
+        let one = HotTableDetails {
+            time: all.time,
+            window,
+            next_report_in_ms: Some(10_800),
+            table,
+        };
+        print_one(&mut text, &one, 100).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert_fits_80_columns(&text);
+        for note in ["below 50.0 %", "first 1,024 bytes", "Keys are known for"] {
+            assert_eq!(text.matches(note).count(), 2, "{text}");
+        }
+    }
+}

@@ -1,0 +1,521 @@
+//! `leasehold leases`: prints leases, or follows their changes with `--watch`.
+//!
+//! The leases come from a running instance or straight from a store. They can also be read at an
+//! earlier revision or time, as long as the store keeps that history.
+
+use std::io::{self, IsTerminal, Write};
+use std::num::NonZero;
+
+use clap::Args;
+use leasehold_daemon::live_event::LeaseInfo;
+use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
+use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
+use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
+use leasehold_format::model::lease::LeaseState;
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
+use leasehold_input::time::PastTime;
+use leasehold_metadata::catalog::node_names::check_node;
+use leasehold_metadata::reports::lease_entries;
+use leasehold_metadata::reports::sizes::SizeRequest;
+use serde::Deserialize;
+
+use crate::args::input_file::read_line;
+use crate::args::parse_revision;
+use crate::args::source::{Client, Source, SourceArgs};
+use crate::commands::records::warn_of_doubt;
+use crate::output::live::exit_on_signal;
+use crate::output::{
+    CommandError, Table, count, counted, print_message, print_with, relative_time,
+    stdout_is_terminal, utc, utc_seconds, warn, write_json,
+};
+
+/// Maximum number of leases that are listed on a terminal. A pipe or a file gets all of them.
+const MAX_TERMINAL_ROWS: usize = 100;
+
+/// How often a listing is read before the command gives up. A listing of several pages fails if the
+/// instance compacts its revision before the last page is read.
+const MAX_ATTEMPTS: u32 = 3;
+
+/// Show the holder and state of leases
+///
+/// The command queries the instance that runs on the data directory. If there is none, it reads the
+/// directory itself. The exit code is 1 if the given partition or table has no lease.
+///
+/// Each lease is shown with its state at the last stored time: accepted, waiting (its holder has
+/// not accepted it yet), denied (it will not be renewed) or expired. Times are relative to cluster
+/// time, which can differ from the clock of this machine.
+///
+/// With --watch, the command ends with exit code 1 if the instance ends or sends nothing for 40 s.
+/// It does not reconnect, because it could not get the events that it has missed. To continue, read
+/// all leases and then watch again.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    leasehold leases table/7\n  \
+    leasehold leases table/7/3 --at 10m\n  \
+    leasehold leases --revision 1200\n  \
+    leasehold leases --holder node1 --json\n  \
+    leasehold leases --watch\n  \
+    leasehold leases --store etcd://127.0.0.1:2379/prod")]
+pub(crate) struct Leases {
+    /// Show only this table, distribution zone or partition, for example table/7, zone/1 or
+    /// table/7/3
+    #[arg(value_name = "ID")]
+    selection: Option<GroupSelection>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Show only leases of this node
+    #[arg(long, value_name = "NAME")]
+    holder: Option<String>,
+    /// Show the leases at this revision. This works only as long as the store keeps that history
+    #[arg(long, value_name = "R", conflicts_with = "watch",
+          value_parser = parse_revision)]
+    revision: Option<u64>,
+    /// Show the leases at this cluster time. Write 10m for ten minutes ago, or a time in UTC such
+    /// as 2026-12-23T06:22:28. This works only as long as the store keeps that history
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"])]
+    at: Option<PastTime>,
+    /// Print each new leaseholder and each expired lease until interrupted
+    #[arg(long)]
+    watch: bool,
+    /// Show more columns: times in UTC, and the proposed next leaseholder
+    #[arg(long, conflicts_with = "json")]
+    wide: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Leases {
+    pub(crate) fn run(self) -> Result<(), CommandError> {
+        let holder = self.holder.as_deref();
+        if self.watch {
+            let client = self.source.instance()?;
+            self.check_holder(|| client.nodes())?;
+            return self.follow(&client);
+        }
+        let source = self.source.open()?;
+        let at = self.at.map(|at| find_revision(&source, at)).transpose()?;
+        let revision = at.map_or(self.revision, |(revision, _)| Some(revision));
+        let print_time = |out: &mut _, time, revision| match at {
+            Some(_) => describe_past_time(out, time, revision),
+            None => describe_time(out, &source, time, revision),
+        };
+        let Some(GroupSelection::Group(group)) = self.selection else {
+            let mut listing = self.list(&source, revision)?;
+            warn_of_doubt(listing.doubt.as_deref());
+            if let Some((_, time)) = at {
+                listing.time = time.millis();
+                for entry in &mut listing.leases {
+                    entry.state = LeaseState::at(&entry.lease, time);
+                }
+            }
+            return print_with(|out| {
+                if self.json {
+                    print_json(out, &listing)
+                } else {
+                    print_listing(out, &listing, self.wide)?;
+                    print_time(
+                        out,
+                        ClusterTime::from_millis(listing.time),
+                        listing.revision,
+                    )
+                }
+            });
+        };
+        let mut lease = source.ask(&LeaseQuery { group, revision })?;
+        if let Some((_, time)) = at {
+            lease = LeaseDetails {
+                doubt: lease.doubt,
+                ..LeaseDetails::new(lease.revision, time, lease.lease)
+            };
+        }
+        warn_of_doubt(lease.doubt.as_deref());
+        if let Some(holder) = holder.filter(|name| **name != *lease.lease.holder_name) {
+            self.check_holder(|| source.nodes())?;
+            return Err(CommandError::Failed(format!(
+                "{group} is not held by {holder}, but by {}",
+                lease.lease.holder_name
+            )));
+        }
+        print_with(|out| {
+            if self.json {
+                write_json(out, &lease)
+            } else {
+                print_one(out, &lease)?;
+                print_time(out, ClusterTime::from_millis(lease.time), lease.revision)
+            }
+        })
+    }
+
+    /// The selected leases, now or at a revision.
+    fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
+        let holder = self.holder.as_deref();
+        let listing = read_all(source, holder, revision);
+        // Check the name in `--holder` only if no lease was found, because a node that was removed
+        // from the cluster can still have leases.
+        if !listing
+            .as_ref()
+            .is_ok_and(|listing| !listing.leases.is_empty())
+        {
+            self.check_holder(|| source.nodes())?;
+        }
+        let mut listing = listing?;
+        if self.selection.is_some() {
+            listing
+                .leases
+                .retain(|entry| self.selects(entry.lease.group));
+        }
+        match self.selection {
+            Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
+                let on = holder.map(|name| format!(" on {name}")).unwrap_or_default();
+                Err(CommandError::Failed(format!("{object} has no lease{on}")))
+            }
+            _ => Ok(listing),
+        }
+    }
+
+    fn selects(&self, group: GroupId) -> bool {
+        self.selection.is_none_or(|selection| match selection {
+            GroupSelection::Object(object) => object == group.into(),
+            GroupSelection::Group(selected) => selected == group,
+        })
+    }
+
+    /// Checks that `--holder` is one of the cluster's nodes.
+    fn check_holder(
+        &self,
+        nodes: impl FnOnce() -> Result<Vec<NodeName>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let Some(holder) = &self.holder else {
+            return Ok(());
+        };
+        check_node(holder, &nodes()?)
+            .map_err(|reason| CommandError::Usage(format!("--holder: {reason}")))
+    }
+}
+
+/// Whether a table, zone or partition has a lease now.
+pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
+    let listing = read_all(source, None, None)?;
+    let range = selection.range();
+    Ok(listing
+        .leases
+        .iter()
+        .any(|entry| range.contains(&entry.lease.group)))
+}
+
+/// Resolves `--at`. Returns the revision of the last batch that was stored at or before that time,
+/// and the time as an absolute cluster time.
+fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), CommandError> {
+    let now = source.cluster_time()?;
+    let time = at.resolve(now);
+    if time > now {
+        return Err(CommandError::Failed(format!(
+            "{} UTC is in the future: the cluster time is {} UTC",
+            utc(time),
+            utc(now)
+        )));
+    }
+    let until = time + MILLISECOND;
+    if let Some(row) = source.last_size_record(until)? {
+        return Ok((row.revision, time));
+    }
+    let earlier = source.size_report(SizeRequest::between(ClusterTime::ZERO, Some(until)))?;
+    Err(CommandError::Failed(match earlier.merged {
+        None => format!("no leases had been stored at {} UTC", utc(time)),
+        Some(_) => format!(
+            "the history of {} UTC is deleted.\nThe flag --retain of `run` and `driver` sets how long it is kept",
+            utc(time)
+        ),
+    }))
+}
+
+/// Reads all pages of the leases, now or at a revision. All pages show the same revision.
+fn read_all(
+    source: &Source,
+    holder: Option<&str>,
+    at: Option<u64>,
+) -> Result<api::Leases, CommandError> {
+    let read_page = |after| {
+        source.ask(&LeasesQuery {
+            after,
+            limit: NonZero::new(u32::MAX as usize),
+            holder: holder.map(str::to_owned),
+            revision: at.and_then(NonZero::new),
+        })
+    };
+    let read_rest = |mut listing: api::Leases| {
+        while let Some(after) = listing.next {
+            let page = read_page(Some(after))?;
+            let is_repeated = page.next.is_some_and(|next| next.id <= after.id);
+            if page.revision != listing.revision || is_repeated {
+                let why = "the pages of the leases don't fit together: check that the instance has \
+                           this release, and that no proxy drops the parameters of /v1/leases";
+                return Err(CommandError::Failed(why.to_owned()));
+            }
+            listing.next = page.next;
+            listing.leases.extend(page.leases);
+        }
+        Ok(listing)
+    };
+    for _ in 1..MAX_ATTEMPTS {
+        if let Ok(listing) = read_rest(read_page(None)?) {
+            return Ok(listing);
+        }
+    }
+    read_rest(read_page(None)?)
+}
+
+/// Prints the response of `GET /v1/leases` without `next`, and with one lease per line.
+fn print_json(out: &mut dyn Write, listing: &api::Leases) -> io::Result<()> {
+    let api::Leases { revision, time, .. } = listing;
+    write!(
+        out,
+        "{{\"revision\":{revision},\"time\":{time},\"leases\":["
+    )?;
+    lease_entries::write_elements(out, &listing.leases)?;
+    out.write_all(b"\n]")?;
+    if let Some(doubt) = &listing.doubt {
+        out.write_all(b",\"doubt\":")?;
+        serde_json::to_writer(&mut *out, doubt)?;
+    }
+    out.write_all(b"}\n")
+}
+
+fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
+    let max_rows = if stdout_is_terminal() {
+        MAX_TERMINAL_ROWS
+    } else {
+        usize::MAX
+    };
+    let rows = listing.leases.get(..max_rows).unwrap_or(&listing.leases);
+    let now = ClusterTime::from_millis(listing.time);
+    let start = |entry: &LeaseEntry| entry.lease.start.time();
+    let expiration = |entry: &LeaseEntry| entry.lease.expiration.time();
+    if !rows.is_empty() {
+        Table::of(rows)
+            .left("partition", |entry| entry.lease.group.to_string())
+            .left("holder", |entry| entry.lease.holder_name.to_string())
+            .left("state", |entry| entry.state.to_string())
+            .left("start", |entry| relative_time(start(entry), now))
+            .left("start (UTC)", |entry| utc(start(entry)))
+            .only_if(wide)
+            .left("expiration", |entry| relative_time(expiration(entry), now))
+            .left("expiration (UTC)", |entry| utc(expiration(entry)))
+            .only_if(wide)
+            .left("next holder", |entry| {
+                match &entry.lease.proposed_candidate {
+                    Some(name) => name.to_string(),
+                    None => String::new(),
+                }
+            })
+            .only_if(wide)
+            .write(out)?;
+        writeln!(out)?;
+    }
+    let total = listing.leases.len();
+    if total > rows.len() {
+        writeln!(
+            out,
+            "{} more. Name a table or a --holder, or use a pipe to get them all.",
+            counted((total - rows.len()) as u64, "lease")
+        )?;
+    }
+    let in_state = |state| {
+        let leases = listing.leases.iter();
+        count(leases.filter(|entry| entry.state == state).count() as u64)
+    };
+    writeln!(
+        out,
+        "{}: {} accepted, {} waiting, {} denied, {} expired",
+        counted(total as u64, "lease"),
+        in_state(LeaseState::Accepted),
+        in_state(LeaseState::Waiting),
+        in_state(LeaseState::Denied),
+        in_state(LeaseState::Expired),
+    )
+}
+
+fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
+    let lease = &one.lease;
+    let next = lease.proposed_candidate.as_deref();
+    let now = ClusterTime::from_millis(one.time);
+    let time = |time| format!("{}, {} UTC", relative_time(time, now), utc(time));
+    let lines = [
+        ("partition", lease.group.to_string()),
+        (
+            "holder",
+            format!("{} ({})", lease.holder_name, lease.holder_id),
+        ),
+        ("state", one.state.to_string()),
+        ("start", time(lease.start.time())),
+        ("expiration", time(lease.expiration.time())),
+        (
+            "fencing token",
+            format!("{}, the start of the lease", lease.start),
+        ),
+        ("next holder", next.unwrap_or("none proposed").to_owned()),
+    ];
+    for (name, value) in lines {
+        writeln!(out, "{name:<13}  {value}")?;
+    }
+    writeln!(out)
+}
+
+/// Prints the time that states and relative times refer to.
+fn describe_time(
+    out: &mut impl Write,
+    source: &Source,
+    time: ClusterTime,
+    revision: u64,
+) -> io::Result<()> {
+    let origin = match source {
+        Source::Instance(_) => "",
+        Source::Store(_) => ", the last heartbeat",
+    };
+    let time = utc(time);
+    let revision = count(revision);
+    writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
+}
+
+/// Prints the time that states and relative times refer to, if the user has chosen it.
+fn describe_past_time(out: &mut impl Write, time: ClusterTime, revision: u64) -> io::Result<()> {
+    writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
+}
+
+/// The events of `/v1/events` that `leases --watch` prints.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+enum WatchEvent {
+    /// A lease was accepted.
+    Elected(LeaseInfo),
+    /// An accepted lease has ended.
+    Expired(LeaseInfo),
+    /// The client has read the stream too slowly.
+    Lagged {
+        /// Number of skipped events.
+        lost: u64,
+    },
+    /// Any other event.
+    #[serde(other)]
+    Other,
+}
+
+impl Leases {
+    /// Prints lease events until interrupted. Fails when the instance ends or sends nothing more.
+    fn follow(&self, client: &Client) -> Result<(), CommandError> {
+        exit_on_signal()?;
+        let failed = |why: &dyn std::fmt::Display| CommandError::with_context(client.url(), why);
+        let mut events = client.stream("/v1/events")?;
+        if std::io::stderr().is_terminal() {
+            print_message(&format!("watching {}; stop with Ctrl-C", client.url()));
+        }
+        let broken = |error| failed(&format!("the event stream broke: {error}"));
+        let mut bytes = Vec::new();
+        while read_line(&mut events, &mut bytes).map_err(broken)? > 0 {
+            let line = String::from_utf8_lossy(&bytes).into_owned();
+            bytes.clear();
+            // The other lines of a server-sent event are its name and its id.
+            let Some(data) = line.trim_end().strip_prefix("data: ") else {
+                continue;
+            };
+            let event = serde_json::from_str(data).map_err(|error| failed(&error))?;
+            let (name, change) = match event {
+                WatchEvent::Elected(change) => ("elected", change),
+                WatchEvent::Expired(change) => ("expired", change),
+                WatchEvent::Lagged { lost } => {
+                    warn(format!(
+                        "the output is too slow: {} skipped",
+                        counted(lost, "event")
+                    ));
+                    continue;
+                }
+                WatchEvent::Other => continue,
+            };
+            if !self.selects(change.lease.group)
+                || self
+                    .holder
+                    .as_deref()
+                    .is_some_and(|name| *name != *change.lease.holder_name)
+            {
+                continue;
+            }
+            print_with(|out| {
+                if self.json {
+                    writeln!(out, "{data}")
+                } else {
+                    writeln!(out, "{}", describe_change(name, &change, self.wide))
+                }
+            })?;
+        }
+        Err(failed(&"the instance has ended"))
+    }
+}
+
+fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
+    let LeaseInfo {
+        revision,
+        time,
+        lease,
+    } = change;
+    let time = ClusterTime::from_millis(*time);
+    let group = lease.group;
+    let holder = &lease.holder_name;
+    let change = format!("{name}  {group}  {holder}  rev {revision}");
+    if !wide {
+        return format!("{}  {change}", utc_seconds(time));
+    }
+    let start = lease.start.time();
+    let age = relative_time(start, time);
+    format!("{}  {change}  start {age}, {} UTC", utc(time), utc(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_format::model::ids::NodeId;
+    use leasehold_format::model::lease::Lease;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn default_output_fits_80_columns() {
+        let time = 1_774_000_000_123;
+        let lease = Lease {
+            group: "table/123456789/10000".parse().unwrap(),
+            holder_name: "node100000".into(),
+            holder_id: NodeId::from_halves(u64::MAX, u64::MAX),
+            start: HybridTimestamp::new(time - 200 * 86_400_000 - 84_000_000, 65_535).unwrap(),
+            expiration: HybridTimestamp::new(time + 119_000, 0).unwrap(),
+            accepted: true,
+            prolongable: true,
+            proposed_candidate: Some("node100000".into()),
+        };
+        let details = LeaseDetails::new(87_654_321, ClusterTime::from_millis(time), lease.clone());
+        let listing = api::Leases {
+            revision: 87_654_321,
+            time,
+            leases: vec![
+                LeaseEntry {
+                    state: details.state,
+                    changed: None,
+                    lease: lease.clone(),
+                };
+                3
+            ],
+            next: None,
+            doubt: None,
+        };
+        let mut text = Vec::new();
+        print_listing(&mut text, &listing, false).unwrap();
+        print_one(&mut text, &details).unwrap();
+        assert_fits_80_columns(&String::from_utf8(text).unwrap());
+        let change = LeaseInfo {
+            revision: 87_654_321,
+            time,
+            lease,
+        };
+        assert_fits_80_columns(&describe_change("elected", &change, false));
+    }
+}

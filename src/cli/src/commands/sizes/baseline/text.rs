@@ -1,0 +1,170 @@
+//! The tables and the CSV of `sizes --baseline`.
+
+use std::io::{self, Write};
+
+use leasehold_format::model::time::DurationExt;
+
+use crate::commands::sizes::baseline::elapsed::{describe_period, elapsed_text};
+use crate::commands::sizes::baseline::spans::Figures;
+use crate::commands::sizes::baseline::{Comparison, Totals};
+use crate::commands::sizes::peaks::size;
+use crate::output::marks::estimate_mark;
+use crate::output::{Table, count, decimal, table, wrapped_text};
+
+pub(super) const TOTALS_HEADER: [&str; 4] = ["", "baseline", "this run", "change"];
+
+pub(super) const ESTIMATE_NOTE: &str =
+    "≈ marks an estimate from sizes that are only kept as sums over a longer time.";
+
+/// A figure of one run, as it is compared and shown.
+pub(super) struct Cell {
+    pub value: Option<u64>,
+    is_estimate: bool,
+    show: fn(u64) -> String,
+}
+
+impl Cell {
+    fn bytes(value: impl Into<Option<u64>>, is_estimate: bool) -> Self {
+        Self {
+            value: value.into(),
+            is_estimate,
+            show: size,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        self.value.map_or("-".to_owned(), |value| {
+            format!("{}{}", estimate_mark(self.is_estimate), (self.show)(value))
+        })
+    }
+}
+
+fn cells(totals: &Totals) -> [(&'static str, Cell); 8] {
+    let (figures, distribution) = (totals.figures, totals.distribution);
+    let sum = |value: u64| Cell::bytes(value, figures.is_estimate);
+    let percentile = |value| Cell::bytes(value, distribution.distribution_is_estimate);
+    let batches = Cell {
+        show: count,
+        ..sum(figures.batches)
+    };
+    [
+        ("batches", batches),
+        ("stored", sum(figures.stored_bytes)),
+        ("  for bookkeeping", sum(figures.bookkeeping_bytes)),
+        ("naive", sum(figures.naive_bytes)),
+        ("largest batch", largest(&figures)),
+        ("median batch", percentile(distribution.median_bytes)),
+        ("99th percentile", percentile(distribution.p99_bytes)),
+        (
+            "busiest second",
+            percentile(distribution.busiest_second_bytes),
+        ),
+    ]
+}
+
+pub(super) fn stored(figures: &Figures) -> Cell {
+    Cell::bytes(figures.stored_bytes, figures.is_estimate)
+}
+
+pub(super) fn largest(figures: &Figures) -> Cell {
+    Cell::bytes(figures.largest_bytes, figures.is_estimate)
+}
+
+/// The change from `old` to `new` in percent, with its sign.
+pub(super) fn change(old: Option<u64>, new: Option<u64>) -> String {
+    match old.zip(new) {
+        Some((old, new)) if old == new => "none".to_owned(),
+        Some((old @ 1.., new)) => {
+            let sign = if new > old { '+' } else { '-' };
+            let percent = 100.0 * new.abs_diff(old) as f64 / old as f64;
+            format!(
+                "{sign}{} %",
+                decimal(percent, if percent < 100.0 { 2 } else { 0 })
+            )
+        }
+        _ => "-".to_owned(),
+    }
+}
+
+/// Says which time is compared, and how the runs differ in their times.
+pub(super) fn headline(comparison: &Comparison) -> String {
+    let total = &comparison.total;
+    let compared = describe_period(&(total.from..total.to));
+    let mut headline = format!("The runs are compared from {compared} after their first batches.");
+    for (name, period) in ["The baseline", "This run"].iter().zip(&comparison.periods) {
+        let period = describe_period(period);
+        if period != compared {
+            headline += &format!(" {name} has batches from {period}.");
+        }
+    }
+    for stop in &comparison.stops {
+        headline += &format!(" {stop}");
+    }
+    headline
+}
+
+/// The rows below [`TOTALS_HEADER`].
+pub(super) fn total_rows(comparison: &Comparison) -> Vec<Vec<String>> {
+    let total = &comparison.total;
+    let rows = cells(&total.baseline)
+        .into_iter()
+        .zip(cells(&total.current));
+    let rows = rows.map(|((name, old), (_, new))| {
+        let change = change(old.value, new.value);
+        vec![name.to_owned(), old.text(), new.text(), change]
+    });
+    rows.collect()
+}
+
+/// Writes the totals, the intervals and the verdict.
+pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
+    writeln!(out, "{}\n", wrapped_text(&headline(comparison)))?;
+    let totals = table(&TOTALS_HEADER, total_rows(comparison));
+    let intervals = Table::of(&comparison.intervals)
+        .left("\nfrom", |row| elapsed_text(row.from))
+        .right("stored in\nbaseline", |row| stored(&row.baseline).text())
+        .right("\nchange", |row| {
+            change(stored(&row.baseline).value, stored(&row.current).value)
+        })
+        .right("largest in\nbaseline", |row| largest(&row.baseline).text())
+        .right("\nchange", |row| {
+            change(row.baseline.largest_bytes, row.current.largest_bytes)
+        })
+        .left("", |row| estimate_mark(row.current.is_estimate).to_owned())
+        .text();
+    write!(out, "{totals}\n{intervals}")?;
+    if totals.contains('≈') || intervals.contains('≈') {
+        writeln!(out, "{ESTIMATE_NOTE}")?;
+    }
+    if let Some(verdict) = &comparison.gate {
+        write!(out, "\n{}", verdict.text())?;
+    }
+    Ok(())
+}
+
+/// Writes one line for each interval.
+pub(crate) fn write_csv(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
+    write!(out, "from_ms,to_ms")?;
+    for run in ["baseline", "current"] {
+        write!(
+            out,
+            ",{run}_batches,{run}_stored_bytes,{run}_largest_bytes,{run}_is_estimate"
+        )?;
+    }
+    writeln!(out)?;
+    for interval in &comparison.intervals {
+        write!(out, "{},{}", interval.from.millis(), interval.to.millis())?;
+        for run in [interval.baseline, interval.current] {
+            let largest = run
+                .largest_bytes
+                .map_or(String::new(), |bytes| bytes.to_string());
+            write!(
+                out,
+                ",{},{},{largest},{}",
+                run.batches, run.stored_bytes, run.is_estimate
+            )?;
+        }
+        writeln!(out)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! The files that commands write. Even with `--force`, an output never replaces a part of a store,
+//! or another file that the command uses.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use leasehold_daemon::recovery::{INSTANCE_FILE, close_to_other_users, store_path};
+use leasehold_stores::atomic_file::{AtomicFile, Readers};
+use leasehold_stores::files::{directory_of, is_same_file, link_chain};
+use leasehold_stores::links::check_symlink;
+use leasehold_stores::sled::{is_database_file, is_store};
+
+use crate::output::{CommandError, Context, warn};
+use crate::signals::abort::Temporaries;
+
+/// Makes the store in the directory `data` private, or warns if its file system does not allow
+/// that. The warning calls the directory `name`.
+pub(crate) fn close_store_to_other_users(data: &Path, name: &Path) {
+    if let Err(error) = close_to_other_users(data) {
+        warn(format!(
+            "other users may be able to read the store in {}: {error}. Restrict it with chmod",
+            name.display()
+        ));
+    }
+}
+
+/// Checks that an output can be written, before the work that fills it. `others` are the other
+/// files of the command.
+pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), CommandError> {
+    let name = file.display();
+    if is_stdout(file) {
+        return Err(CommandError::Usage(format!(
+            "{name} is standard output, which has the report: name a file"
+        )));
+    }
+    if file.is_dir() {
+        return Err(CommandError::with_context(
+            name,
+            "this is a directory: name a file",
+        ));
+    }
+    check_outside_store(file)?;
+    check_symlink(file).context(&name)?;
+    // Writing to a device or a pipe replaces nothing.
+    let is_stream = file.exists() && !file.is_file();
+    if !is_stream && others.iter().any(|other| is_same_file(file, other)) {
+        return Err(CommandError::Usage(format!(
+            "{name} can't be the output.\nThis command uses the same file for something else: choose another name"
+        )));
+    }
+    if file.is_file() && !force {
+        return Err(already_exists(file));
+    }
+    if file.to_string_lossy().ends_with(std::path::is_separator) || !directory_of(file).is_dir() {
+        return Err(CommandError::with_context(
+            name,
+            "can't write there: name a file in a directory that exists",
+        ));
+    }
+    Ok(())
+}
+
+/// Writes a file atomically. Replaces an existing one only with `force`. A command with other files
+/// calls [`check`] first.
+pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
+    check(file, force, &[])?;
+    write_unchecked(file, bytes).context(file.display())
+}
+
+/// Creates or replaces a file through an [`AtomicFile`]. A device or a pipe is written to directly.
+fn write_unchecked(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
+        return File::options().write(true).open(path)?.write_all(bytes);
+    }
+    let mut file = create(path, Readers::All)?;
+    file.write_all(bytes)?;
+    file.commit(true).map(drop)
+}
+
+/// Begins an [`AtomicFile`] that a signal removes while it is incomplete.
+pub(crate) fn create(path: &Path, readers: Readers) -> io::Result<AtomicFile> {
+    let mut temporaries = Temporaries::lock();
+    let file = AtomicFile::create(path, readers)?;
+    if let Some(temporary) = file.temporary_path() {
+        temporaries.add(temporary, None);
+    }
+    Ok(file)
+}
+
+/// Refuses a file or a directory that is in a store or would be created there, and the instance
+/// file of a data directory.
+pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
+    // Check every step of a chain of symbolic links, not only its target, because a store's `db`
+    // file can itself be a link to another disk.
+    if is_database_file(path) || link_chain(path).any(|path| belongs_to_store(&path)) {
+        return Err(CommandError::Usage(format!(
+            "{} belongs to a store.\nWriting there could destroy the store: choose another place",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+fn belongs_to_store(path: &Path) -> bool {
+    if path.ends_with(INSTANCE_FILE) && is_store(&store_path(directory_of(path))) {
+        return true;
+    }
+    let path = Path::new(".").join(path);
+    path.ancestors()
+        .find(|ancestor| ancestor.is_dir())
+        .and_then(|directory| fs::canonicalize(directory).ok())
+        .is_some_and(|directory| directory.ancestors().any(is_store))
+}
+
+/// Whether a path is `-`, or another name for the place to which standard output goes.
+pub(crate) fn is_stdout(file: &Path) -> bool {
+    file == Path::new("-") || shares_stream(file, "/dev/stdout")
+}
+
+/// Whether writing to `file` would mix its bytes with those of a standard stream. `device` names
+/// the stream, for example `/dev/stderr`.
+pub(crate) fn shares_stream(file: &Path, device: &str) -> bool {
+    is_same_file(file, Path::new(device)) && !discards_data(file)
+}
+
+/// Whether a file is a device that accepts all data and keeps none, or a link to one.
+pub(crate) fn discards_data(file: &Path) -> bool {
+    is_same_file(file, Path::new("/dev/null")) || is_same_file(file, Path::new("/dev/zero"))
+}
+
+/// The error of a command that would replace a file without `--force`.
+pub(crate) fn already_exists(file: &Path) -> CommandError {
+    CommandError::with_context(
+        file.display(),
+        "the file exists already: choose another, or replace it with --force",
+    )
+}
