@@ -15,7 +15,6 @@ pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod source;
 pub(crate) mod store;
-pub(crate) mod threshold;
 pub(crate) mod tls;
 pub(crate) mod usage;
 pub(crate) mod user_settings;

@@ -30,7 +30,7 @@ use indicatif::ProgressBar;
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::quoting;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
-use leasehold_text::message::{limit_message, limit_to_one_entry};
+use leasehold_text::message::{self, limit_to_one_entry};
 pub(crate) use leasehold_text::numbers::{
     against_naive, bytes, count, counted, decimal, factor, rounded_time,
 };
@@ -233,7 +233,7 @@ pub(crate) fn warn(message: impl Display) {
 fn limit_message(mut message: String) -> String {
     let values = given_values_with_line_breaks();
     if values.is_empty() {
-        return limit_message(&message);
+        return message::limit_message(&message);
     }
     // Messages name files and flags without backticks, and may show only a part of a value. So we
     // can't tell whether a remaining line break is our own.

@@ -4,11 +4,13 @@
 //!   for each of its intervals;
 //! * [`explanation`] finds the cause of a large batch, among the [`events`] of its size record;
 //! * [`export`] writes these figures as CSV and JSON;
+//! * [`gate`] has the limits and the verdict of `--fail-above`;
 //! * [`lease_entries`] writes leases as JSON.
 
 pub mod events;
 pub mod explanation;
 pub mod export;
+pub mod gate;
 pub mod lease_entries;
 pub mod sizes;
 pub mod summary;

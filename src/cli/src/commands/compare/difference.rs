@@ -3,7 +3,8 @@
 //! Sizes are exact, so each change of a size is *real*. Of a time, the fastest round counts,
 //! because other load only ever adds time. Its change is real only if it exceeds the *noise*.
 
-use crate::args::threshold::Threshold;
+use leasehold_metadata::reports::gate::Threshold;
+
 use crate::commands::compare::entry::Figures;
 use crate::commands::compare::reading::{MIN_NOISE, Reading};
 use crate::output::{count, decimal, rounded_micros};

@@ -3,9 +3,9 @@
 
 use leasehold_compare::formats::FormatVariant;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metadata::reports::gate::{Limits, Threshold, Verdict};
 use serde_json::{Value, json};
 
-use crate::args::threshold::{Limits, Threshold};
 use crate::commands::compare::baseline::Baseline;
 use crate::commands::compare::difference::{Difference, Figure, Finding, Obstacle, percent_text};
 use crate::commands::compare::entry::{Entry, Figures};
@@ -13,7 +13,6 @@ use crate::commands::compare::new_process::Job;
 use crate::commands::compare::reading::{Drift, MIN_NOISE, Reading};
 use crate::commands::compare::sweep::Point;
 use crate::commands::compare::times::processor;
-use crate::output::gate::Verdict;
 use crate::output::page::{escape, table_row};
 use crate::output::{CommandError, Table, counted, escape_control, paragraph, print_message};
 

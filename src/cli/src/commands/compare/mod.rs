@@ -39,11 +39,11 @@ use leasehold_compare::subject::Subject;
 use leasehold_compare::timing::MIN_ROUNDS;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::breakdown::BatchProfile;
+use leasehold_metadata::reports::gate::Limits;
 use leasehold_scenario::keys;
 use serde_json::{Value, json};
 
 use crate::args::input_file::check_doubt;
-use crate::args::threshold::Limits;
 use crate::args::user_settings::UserSettings;
 use crate::commands::compare::baseline::Baseline;
 use crate::commands::compare::differences::Differences;

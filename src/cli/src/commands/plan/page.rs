@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use leasehold_format::model::time::{DurationExt, MICROSECOND, SignedDuration};
+use leasehold_metadata::reports::gate::Outcome;
 use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
@@ -18,7 +19,6 @@ use crate::commands::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, v
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict::describe_exceeded;
 use crate::output::bytes;
-use crate::output::gate::Outcome;
 use crate::output::page::{Banner, Page, escape, table_row};
 
 /// The colour of a cell or a point. The legend has this order.

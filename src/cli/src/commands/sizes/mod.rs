@@ -31,6 +31,7 @@ use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::reports::export as size_records;
+use leasehold_metadata::reports::gate::{Limits, Threshold};
 use leasehold_metadata::reports::sizes::{
     BucketWidth, DamagedRange, MergedRange, SizeReport, SizeRequest,
 };
@@ -40,7 +41,6 @@ use crate::args::files::NamedFiles;
 use crate::args::parse_revision;
 use crate::args::range::TimeRangeArgs;
 use crate::args::source::{Source, SourceArgs};
-use crate::args::threshold::{Limits, Threshold};
 use crate::commands::outages::cluster_time;
 use crate::commands::sizes::baseline::Comparison;
 use crate::commands::sizes::baseline::run::Run;

@@ -6,7 +6,8 @@
 
 pub(crate) mod axis;
 
-use crate::output::gate::{Outcome, Verdict};
+use leasehold_metadata::reports::gate::{Outcome, Verdict};
+
 use crate::output::printed_warnings;
 
 /// The page of `--html`.

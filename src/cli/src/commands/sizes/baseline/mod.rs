@@ -13,15 +13,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, as_millis};
+use leasehold_metadata::reports::gate::{Threshold, Verdict};
 use leasehold_metadata::reports::sizes::round_width;
 use serde::Serialize;
 
-use crate::args::threshold::Threshold;
 use crate::commands::sizes::baseline::elapsed::describe_period;
 use crate::commands::sizes::baseline::run::{Distribution, Run};
 use crate::commands::sizes::baseline::runs::Runs;
 use crate::commands::sizes::baseline::spans::Figures;
-use crate::output::gate::Verdict;
 use crate::output::{CommandError, count, warn};
 
 /// Maximum number of intervals in a comparison.

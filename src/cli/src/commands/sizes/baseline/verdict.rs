@@ -6,12 +6,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::args::threshold::Threshold;
+use leasehold_metadata::reports::gate::{Threshold, Verdict};
+
 use crate::commands::sizes::baseline::elapsed::{describe_period, elapsed_text};
 use crate::commands::sizes::baseline::runs::Runs;
 use crate::commands::sizes::baseline::spans::Bounds;
 use crate::commands::sizes::baseline::text::change;
-use crate::output::gate::Verdict;
 
 /// The sentences of a [`Verdict`].
 #[derive(Default)]

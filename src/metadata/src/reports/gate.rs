@@ -1,17 +1,87 @@
-//! [`Limits`]: the value of `--fail-above`, which commands with a `--baseline` share.
+//! The [`Limits`] and the [`Verdict`] of `--fail-above`, which `compare` and `sizes` share.
+//!
+//! A command with that flag is a *gate*. It passes only if it has compared everything, and would
+//! have seen a growth above the limit. It fails if it has found such a growth. Otherwise it can't
+//! tell. `cli/output/gate.rs` turns the verdict into the exit code.
 
 use std::fmt;
 
+use serde::Serialize;
+
+/// What a gate has found. This is also the field `gate` of the JSON reports.
+#[derive(Debug, Serialize)]
+pub struct Verdict {
+    /// The result.
+    pub outcome: Outcome,
+    /// A sentence for each figure that has grown by more than its limit.
+    growths: Vec<String>,
+    /// A sentence for each reason why such a growth could have been missed.
+    doubts: Vec<String>,
+}
+
+/// The three answers of a gate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// No figure has grown by more than its limit.
+    Passed,
+    /// A figure has grown by more than its limit.
+    Failed,
+    /// Such a growth could have been missed.
+    Undecided,
+}
+
+impl Verdict {
+    /// A growth fails the gate even if there are doubts about other figures.
+    pub const fn new(growths: Vec<String>, doubts: Vec<String>) -> Self {
+        let outcome = if !growths.is_empty() {
+            Outcome::Failed
+        } else if !doubts.is_empty() {
+            Outcome::Undecided
+        } else {
+            Outcome::Passed
+        };
+        Self {
+            outcome,
+            growths,
+            doubts,
+        }
+    }
+
+    /// The outcome as a sentence.
+    pub const fn headline(&self) -> &'static str {
+        match self.outcome {
+            Outcome::Passed => "Passed: nothing has grown by more than --fail-above allows.",
+            Outcome::Failed => "Failed: a figure has grown by more than --fail-above allows.",
+            Outcome::Undecided => {
+                "Can't tell whether a figure has grown by more than --fail-above."
+            }
+        }
+    }
+
+    /// The sentences for the growths, and then those for the doubts.
+    pub fn reasons(&self) -> impl Iterator<Item = &str> {
+        self.growths.iter().chain(&self.doubts).map(String::as_str)
+    }
+
+    /// The last line of a text report. The reasons go to standard error.
+    pub fn text(&self) -> String {
+        format!("{}\n", self.headline())
+    }
+}
+
 /// How much the sizes and the times may grow. A kind of figure without a limit is not checked.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
-pub(crate) struct Limits {
+pub struct Limits {
+    /// The limit for sizes.
     pub size: Option<Threshold>,
+    /// The limit for times.
     pub time: Option<Threshold>,
 }
 
 impl Limits {
     /// Parses `5%`, which limits both kinds, or a list such as `size=0%,time=20%`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         if !text.contains('=') {
             let both = Some(Threshold::parse(text)?);
             return Ok(Self {
@@ -36,7 +106,7 @@ impl Limits {
     }
 
     /// Parses `5%` or `size=5%`, for a command that compares no times.
-    pub(crate) fn parse_size(text: &str) -> Result<Threshold, String> {
+    pub fn parse_size(text: &str) -> Result<Threshold, String> {
         let limits = Self::parse(text)?;
         let names_time = text.contains('=') && limits.time.is_some();
         limits.size.filter(|_| !names_time).ok_or_else(|| {
@@ -47,13 +117,13 @@ impl Limits {
 
 /// How much a figure may grow, relative to its baseline, before a command fails.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) struct Threshold {
+pub struct Threshold {
     percent: f64,
 }
 
 impl Threshold {
     /// Parses a percentage such as `5%`, `2.5` or `0`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let number = text.strip_suffix('%').unwrap_or(text).trim_end();
         match number.parse::<f64>() {
@@ -66,7 +136,7 @@ impl Threshold {
 
     /// Whether `value` is more than this percentage above `baseline`. Any growth from a baseline of
     /// zero exceeds the threshold.
-    pub(crate) fn is_exceeded_by(self, baseline: f64, value: f64) -> bool {
+    pub fn is_exceeded_by(self, baseline: f64, value: f64) -> bool {
         // A division would round, so that a growth of exactly the threshold could exceed it.
         (value - baseline) * 100.0 > baseline * self.percent
     }
