@@ -20,7 +20,7 @@ use crate::args::input_file::suggest_data_flag;
 use crate::args::user_settings::{UserSettings, flag_names};
 use crate::args::{self, usage};
 use crate::commands::backup::{Backup, Restore};
-use crate::commands::check::Check;
+use crate::commands::check::args::Check;
 use crate::commands::compare::new_process::Job;
 use crate::commands::compare::{self, Compare};
 use crate::commands::convert::{Decode, Encode};

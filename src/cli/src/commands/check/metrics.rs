@@ -1,5 +1,5 @@
 //! Formats what `check` has measured, such as outages, margins and written bytes, as sentences,
-//! tables, histograms and JSON. The values are the totals of a campaign, which is the set of runs
+//! tables and histograms. The values are the totals of a campaign, which is the set of runs
 //! of one scenario with different seeds.
 
 use std::cmp::Reverse;
@@ -11,7 +11,6 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
-use serde_json::{Value, json};
 
 use crate::output::basis::object_noun;
 use crate::output::{
@@ -25,7 +24,9 @@ const MAX_BAR_WIDTH: u64 = 40;
 const MAX_OBJECT_ROWS: usize = 10;
 
 /// Label, JSON key and values of each distribution.
-fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 6] {
+pub(super) fn distributions(
+    measures: &RunMetrics,
+) -> [(&'static str, &'static str, &Distribution); 6] {
     [
         ("outage of a partition", "unserved_us", &measures.unserved),
         (
@@ -60,7 +61,7 @@ fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distri
 type Count = (&'static str, &'static str, u64);
 
 /// The counts that are of interest even without faults, such as batches and messages.
-fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
+pub(super) fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
     [
         ("batches written", "batches", measures.batches),
         (
@@ -103,7 +104,7 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
 }
 
 /// Counts that are 0 in a cluster without faults.
-fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
+pub(super) fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
     [
         (
             "partitions without a majority at the end",
@@ -170,7 +171,7 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
 }
 
 /// The 99th percentile, if there are enough values for one.
-fn p99(values: &Distribution) -> Option<Duration> {
+pub(super) fn p99(values: &Distribution) -> Option<Duration> {
     values
         .percentile(99.0)
         .filter(|_| values.count() >= MIN_SAMPLES_FOR_P99 as u64)
@@ -386,44 +387,4 @@ pub(crate) fn histograms(measures: &RunMetrics) -> String {
         text.push('\n');
     }
     text
-}
-
-pub(crate) fn to_json(measures: &RunMetrics) -> Value {
-    let mut document = serde_json::Map::new();
-    for (_, name, values) in distributions(measures) {
-        let buckets: Vec<Value> = values
-            .buckets()
-            .into_iter()
-            .map(|(bound, count)| json!({ "up_to": bound.micros(), "count": count }))
-            .collect();
-        let distribution = json!({
-            "count": values.count(),
-            "min": values.min().map(Duration::micros),
-            "mean": values.mean_micros(),
-            "p50": values.percentile(50.0).map(Duration::micros),
-            "p90": values.percentile(90.0).map(Duration::micros),
-            "p99": p99(values).map(Duration::micros),
-            "max": values.max().map(Duration::micros),
-            "histogram": buckets,
-        });
-        document.insert(name.to_owned(), distribution);
-    }
-    for (_, name, value) in usual_counts(measures)
-        .into_iter()
-        .chain(fault_counts(measures))
-    {
-        document.insert(name.to_owned(), value.into());
-    }
-    let objects = measures.object_outages.iter().map(|((kind, id), outage)| {
-        json!({
-            "kind": kind,
-            "object_id": id,
-            "partitions": outage.partitions,
-            "affected": outage.affected,
-            "unserved_at_end": outage.unserved_at_end,
-            "longest_us": outage.longest.micros(),
-        })
-    });
-    document.insert("affected_objects".to_owned(), objects.collect());
-    document.into()
 }

@@ -7,7 +7,6 @@ use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_sim::START_TIME;
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::outages::{OutageScore, fits};
-use serde_json::{Value, json};
 
 use crate::output::outage_table::outage_table;
 use crate::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
@@ -102,19 +101,4 @@ fn cause_table(score: &OutageScore) -> String {
             |(_, causes)| causes.clone(),
         );
     format!("\n{}", table.text())
-}
-
-pub(crate) fn to_json(score: &OutageScore) -> Value {
-    let causes = score.causes.iter().map(|((action, cause), periods)| {
-        let fits = cause.is_some_and(|cause| fits(*action, cause));
-        json!({ "operation": action, "cause": cause, "fits": fits, "periods": periods })
-    });
-    json!({
-        "recorded": score.recorded,
-        "spurious": score.spurious,
-        "without_operation": score.without_operation,
-        "long_periods": score.long_periods,
-        "listed": score.listed,
-        "causes": causes.collect::<Vec<_>>(),
-    })
 }

@@ -17,7 +17,8 @@ use serde_json::json;
 
 use crate::commands::check::expectations;
 use crate::commands::check::failure::Failure;
-use crate::commands::check::report::{self, CampaignInfo, ViolationReport, violation_title};
+use crate::commands::check::report::{self, CampaignInfo, ViolationReport};
+use crate::commands::check::text::{findings, violation_title};
 use crate::output::page::{Page, escape};
 use crate::output::{count, counted};
 
@@ -176,7 +177,7 @@ impl SeedPage<'_> {
             if let Some(failure) = &self.failure {
                 add("", "Where", &failure.describe());
             }
-            for finding in report::findings(self.info, self.summary) {
+            for finding in findings(self.info, self.summary) {
                 if finding.is_warning {
                     add("bad", "Warning", &finding.text);
                 } else {

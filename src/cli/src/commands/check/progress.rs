@@ -1,23 +1,18 @@
-//! What `check` prints while it simulates: the progress of the seeds, or with `--trace` the
-//! transcript of one run, which has a line for each event. This module also repeats a failed run to
-//! collect the timeline for its report.
+//! Shows the progress of `check`, and lets a time limit or a signal end its runs.
 
-use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use leasehold_format::model::time::DurationExt;
-use leasehold_scenario::Scenario;
-use leasehold_sim::campaign::{Campaign, CampaignSummary, RunResult, StoreFactory, run};
-use leasehold_sim::explanation::Explanation;
-use leasehold_sim::transcript::{Filter, Transcript};
+use leasehold_sim::campaign::CampaignSummary;
 
-use crate::commands::check::report::{describe_violation, operation_counts};
+use crate::commands::check::text::operation_counts;
 use crate::output::{
     CommandError, StatusLineGuard, count, counted, decimal, live, print_message, short_duration,
-    stdout,
 };
+use crate::signals::EndSignal;
 
 /// Interval of progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -108,47 +103,31 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Runs a seed and prints its events.
-pub(crate) fn print_transcript(
-    campaign: &Campaign<'_>,
-    seed: u64,
-    filter: Filter,
-) -> Result<RunResult, CommandError> {
-    let mut out = stdout();
-    let mut failed = None;
-    let mut write_line = |line: &str| {
-        if failed.is_none() {
-            failed = writeln!(out, "{line}").err();
-            // Stop the run if the write has failed, because the rest of the transcript could not be
-            // printed either.
-            campaign.stop.fetch_or(failed.is_some(), Ordering::Relaxed);
-        }
-    };
-    let mut transcript = Transcript::new(filter, &mut write_line);
-    let result = campaign.run_seed(seed, &mut transcript)?;
-    let end = match &result.violation {
-        Some(violation) => describe_violation(violation),
-        None => format!(
-            "trace {:016x}: {} events\n",
-            result.trace_hash, result.events
-        ),
-    };
-    let flushed = out.write_all(end.as_bytes()).and_then(|()| out.flush());
-    match failed.or(flushed.err()) {
-        Some(error) => Err(CommandError::from_output_error(error)),
-        None => Ok(result),
-    }
+/// Lets a signal such as Ctrl-C stop the runs, so that `check` can still print its report. A second
+/// signal ends the process at once.
+#[derive(Default)]
+pub(super) struct Interrupt {
+    /// Tells the runs to stop. It is set by the first signal, and also if a transcript can't be
+    /// written to standard output.
+    pub is_set: AtomicBool,
+    signal: OnceLock<EndSignal>,
 }
 
-/// Repeats the run of a violation, and collects what explains it.
-pub(crate) fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
-    let mut explanation = Explanation::new(
-        result
-            .violation
-            .as_ref()
-            .and_then(|violation| violation.group),
-    );
-    // If the store can't be created, the report has no timeline.
-    let _ = run(scenario, store, &AtomicBool::new(false), &mut explanation);
-    explanation
+impl Interrupt {
+    pub(super) fn on_signal() -> Result<Arc<Self>, CommandError> {
+        let interrupt = Arc::new(Self::default());
+        let set = interrupt.clone();
+        live::handle_signals(|mut signals| async move {
+            let signal = signals.wait().await;
+            print_message(&format!("{signal}, ending"));
+            let _ = set.signal.set(signal);
+            set.is_set.store(true, Ordering::Relaxed);
+            signals.wait().await.exit()
+        })?;
+        Ok(interrupt)
+    }
+
+    pub(super) fn signal(&self) -> Option<EndSignal> {
+        self.signal.get().copied()
+    }
 }

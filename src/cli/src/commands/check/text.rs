@@ -1,0 +1,501 @@
+//! The report that `check` prints for a terminal.
+//!
+//! Without a violation, it sums up the campaign, which is the set of runs of one scenario with
+//! different seeds. With a violation, it shows the faults and a timeline of the failed run.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::rules::Model;
+use leasehold_scenario::{Action, Source, StoreMajority};
+use leasehold_sim::campaign::CampaignSummary;
+use leasehold_sim::check::{Invariant, Omission, Violation};
+use leasehold_sim::explanation::TimelineEntry;
+
+use crate::args::shell::wrapped_command;
+use crate::commands::check::report::{CampaignInfo, ViolationReport, describe_failed_seed};
+use crate::commands::check::{expectations, metrics, outages};
+use crate::output::basis::{Basis, SIMULATED};
+use crate::output::{
+    Table, count, counted, decimal, misread_warning, paragraph, short_duration, wrapped_list,
+    wrapped_text,
+};
+
+/// Maximum number of lines of a violation's report, without the [`GUARD_NOTE`].
+const MAX_LINES: usize = 24;
+
+/// Explains the words of a report that mentions guards.
+const GUARD_NOTE: &str = "A guard is a node's permission to serve one request. Its fencing token is the\n\
+     time at which the lease started. In a time such as \"1.000+1 s\", the \"+1\" is a\n\
+     counter that orders the events within one millisecond.\n\n";
+
+/// The lines of a violation's report that are reserved for the timeline, however many faults there
+/// are to list.
+const MIN_TIMELINE_LINES: usize = 5;
+
+impl ViolationReport {
+    /// What has happened, the faults, the assumptions that they break, and a timeline.
+    pub(crate) fn to_text(&self, info: &CampaignInfo<'_>) -> String {
+        let Some(violation) = self.violation() else {
+            return String::new();
+        };
+        let shortened = if self.shrunk.is_some() {
+            ", shortened to what leads to the violation"
+        } else {
+            ""
+        };
+        let head = describe_violation(violation) + "\n";
+        let faults_title = format!("Faults of seed {}{shortened}:\n", self.result.seed);
+        let assumptions = match self.explanation.broken_assumptions().join("; ") {
+            none if none.is_empty() => {
+                "The run breaks none of the protocol's assumptions about clocks or restores."
+                    .to_owned()
+            }
+            broken => wrapped_text(&format!(
+                "The run breaks an assumption of the protocol: {broken}."
+            )),
+        };
+        let subject = violation
+            .group
+            .map_or("the drivers".to_owned(), |group| group.to_string());
+        let middle = format!("{assumptions}\n\nTimeline of {subject}:\n");
+        let mut tail = match &self.scenario_file {
+            Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
+            _ => String::new(),
+        };
+        let _ = writeln!(
+            tail,
+            "\nTo see the events that led to the violation, run:\n{}",
+            wrapped_command(&self.replay_command(info))
+        );
+
+        let room = MAX_LINES.saturating_sub(
+            [&head, &faults_title, &middle, &tail]
+                .iter()
+                .map(|part| part.lines().count())
+                .sum(),
+        );
+        let faults = last_lines(
+            self.explanation.operations.iter(),
+            room.saturating_sub(MIN_TIMELINE_LINES),
+        );
+        let entries = self
+            .explanation
+            .last_entries(room.saturating_sub(faults.lines().count()));
+        let timeline = last_lines(entries.iter(), entries.len());
+        let note = if head.contains("guard") || timeline.contains("guard") {
+            GUARD_NOTE
+        } else {
+            ""
+        };
+        format!("{head}{note}{faults_title}{faults}{middle}{timeline}{tail}")
+    }
+}
+
+/// The last entries in at most `max` lines of 80 columns.
+fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max: usize) -> String {
+    let (mut text, omitted) = match entries.len().saturating_sub(max) {
+        _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
+        omitted @ 1.. => (
+            format!(
+                "  ({} earlier entries are only shown with --json)\n",
+                omitted + 1
+            ),
+            omitted + 1,
+        ),
+        0 => (String::new(), 0),
+    };
+    for entry in entries.skip(omitted) {
+        let at = entry.elapsed;
+        let what = &entry.text;
+        let line = format!("{:>5}.{:03} s  {what}", at.as_secs(), at.subsec_millis());
+        let _ = match line.chars().count() {
+            ..=80 => writeln!(text, "{line}"),
+            _ => writeln!(text, "{line:.79}…"),
+        };
+    }
+    text
+}
+
+/// The report of `--keep-going`: each violation, and then a list of their seeds.
+pub(crate) fn describe_all_violations(
+    info: &CampaignInfo<'_>,
+    summary: &CampaignSummary,
+    violations: &[ViolationReport],
+) -> String {
+    let mut text = String::new();
+    for violation in violations {
+        let _ = writeln!(text, "{}", violation.to_text(info));
+    }
+    let reservation = if info.is_interrupted {
+        " before the check was interrupted"
+    } else {
+        ""
+    };
+    text.push_str(&paragraph(&format!(
+        "A violation was found in {} of {}{reservation}:",
+        count(violations.len() as u64),
+        counted(summary.seeds, "seed")
+    )));
+    for violation in violations {
+        let _ = writeln!(text, "  {}", describe_failed_seed(&violation.result));
+    }
+    let _ = write!(text, "\n{}", describe_extent(info, summary));
+    text
+}
+
+/// Below this number of faults per run, the report suggests trying more moments for the fault,
+/// because the longest observed outage is probably not the longest possible one.
+const MIN_FAULTS: u64 = 5;
+
+const REPEAT_HINT: &str = "The same fault can cause a longer outage at another moment. To try many moments,\n\
+     repeat it with `every = \"61s 900ms\"`.\n";
+
+const PLAN_HINT: &str = "The same fault can cause a longer outage at another moment. To find the worst\n\
+     moment, use `leasehold plan`.\n";
+
+/// The first sentence of a report without a violation.
+fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    if summary.seeds == 0 {
+        return "The check was interrupted during the first run, so it has no result.".to_owned();
+    }
+    let reservation = if info.is_interrupted {
+        " before the check was interrupted".to_owned()
+    } else {
+        info.verdict
+            .reservation()
+            .map_or(String::new(), |text| format!(", but {text}"))
+    };
+    let seeds = counted(summary.seeds, "seed");
+    match info.scenario {
+        Source::UNNAMED => format!("No violation was found in {seeds}{reservation}."),
+        name => format!("No violation was found in {seeds} of {name}{reservation}."),
+    }
+}
+
+/// A sentence that says for what share of the time with faults the checker required partitions to
+/// be served. Empty if there were no faults.
+fn describe_required_service(summary: &CampaignSummary) -> String {
+    let time = summary.partition_time;
+    if time.total.is_zero() {
+        return String::new();
+    }
+    let percent = decimal(
+        time.demanded.millis() as f64 * 100.0 / time.total.millis() as f64,
+        1,
+    );
+    paragraph(&format!(
+        "While faults were injected, the checker required the average partition to be served for \
+         {percent} % of the time. For the rest of the time, a fault allowed an outage."
+    ))
+}
+
+/// How much was simulated and tested.
+fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    let mut text = paragraph(&format!(
+        "Simulated {} of cluster time with {} in {} s on {}.",
+        short_duration(Duration::from_secs(summary.elapsed.as_secs())),
+        counted(count_faults(summary), "fault"),
+        decimal(info.elapsed.as_secs_f64(), 1),
+        counted(info.jobs as u64, "thread"),
+    ));
+    let tested = summary.checks.values().filter(|(times, _)| *times > 0);
+    let mut invariants = format!(
+        "The events tested {} of the {} invariants.",
+        tested.count(),
+        Invariant::ALL.len()
+    );
+    if let exempt @ 1.. = exemptions(info.model).count() {
+        let model = info.model.name();
+        let _ = write!(invariants, " {model} does not promise {exempt} of them.");
+    }
+    text.push_str(&paragraph(&invariants));
+    let _ = writeln!(
+        text,
+        "The trace of {} has the hash {:016x}.",
+        counted(summary.events, "event"),
+        summary.trace_hash
+    );
+    text
+}
+
+/// The report of a campaign without a violation: the answer, and then the parts that the flags ask
+/// for.
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis: &Basis) -> String {
+    let mut text = describe_answer(info, summary);
+    let _ = write!(text, "\n{}", describe_extent(info, summary));
+    if info.show_all {
+        text.push_str(&describe_details(info, summary));
+    }
+    if info.show_invariants {
+        let _ = write!(text, "\n{}", checks_table(summary));
+    }
+    if info.show_histograms {
+        let histograms = metrics::histograms(&summary.measures);
+        let _ = writeln!(text, "\n{}", histograms.trim_end());
+    }
+    if info.show_all {
+        let _ = write!(text, "\n{}", basis.to_last_section(SIMULATED));
+    } else {
+        for note in basis.notes(SIMULATED) {
+            let _ = writeln!(text, "{note}");
+        }
+        text.push_str("Use --all for the measurements, the faults and the assumed settings.\n");
+    }
+    text
+}
+
+/// The result, the outages, and everything that limits what the result means.
+fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    let mut text = paragraph(&describe_result(info, summary));
+    text.push_str(&info.verdict.describe_unchecked());
+    text.extend(
+        findings(info, summary)
+            .into_iter()
+            .map(|finding| finding.text),
+    );
+    if summary.seeds == 0 {
+        return text;
+    }
+    if !info.has_random_schedule && has_few_outages(summary) {
+        text.push_str(if info.show_objects {
+            PLAN_HINT
+        } else {
+            REPEAT_HINT
+        });
+    }
+    let results = &info.verdict.expectations;
+    if !results.is_empty() {
+        let _ = write!(text, "\n{}", expectations::to_text(results));
+        if summary.seeds > 1 {
+            text.push_str(&expectations::describe_worst_seeds(results, |seed| {
+                info.seed_command(seed)
+            }));
+        }
+    }
+    text
+}
+
+/// A part of the answer that follows the verdict. The terminal and the page show all of them.
+pub(crate) struct Finding {
+    /// Whether it reports a problem, or something that was not checked.
+    pub is_warning: bool,
+    /// Sentences in lines for a terminal, with a line break at the end.
+    pub text: String,
+}
+
+/// The outages of runs without a violation, and what limits the meaning of their result.
+pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Vec<Finding> {
+    if summary.seeds == 0 {
+        return Vec::new();
+    }
+    let warning = |text| Finding {
+        is_warning: true,
+        text,
+    };
+    let note = |text| Finding {
+        is_warning: false,
+        text,
+    };
+    let mut findings = Vec::new();
+    for (omission, seeds) in omissions(info, summary) {
+        findings.push(warning(paragraph(&format!(
+            "In {}, the checker could not check {}.",
+            counted(seeds, "seed"),
+            omission.description()
+        ))));
+    }
+    let measures = &summary.measures;
+    findings.push(note(metrics::describe_outages(measures)));
+    if let Some(catalog) = &info.catalog {
+        findings.push(note(metrics::describe_by_replicas(measures, catalog)));
+    }
+    if info.has_random_schedule {
+        findings.push(note(describe_required_service(summary)));
+    } else {
+        findings.push(warning(metrics::describe_surprises(measures)));
+    }
+    if let Some(node) = &info.first_driver_host {
+        findings.push(note(paragraph(&format!(
+            "The driver is assumed to start on {node}, and to fail with that node."
+        ))));
+    }
+    findings.push(warning(describe_store_majority(info)));
+    findings.push(warning(describe_misread_batches(summary)));
+    findings.retain(|finding| !finding.text.is_empty());
+    findings
+}
+
+/// What `--all` adds. Each part begins with an empty line.
+fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    if summary.seeds == 0 {
+        return String::new();
+    }
+    let measures = &summary.measures;
+    let mut text = String::new();
+    if !info.has_random_schedule && !summary.partition_time.total.is_zero() {
+        let _ = write!(text, "\n{}", describe_required_service(summary));
+    }
+    text.push_str(&outages::to_text(summary));
+    if info.show_objects {
+        text.push_str(&metrics::describe_objects(
+            measures,
+            info.catalog.as_deref(),
+        ));
+    }
+    let _ = write!(text, "\n{}", metrics::to_text(measures));
+    if let Some(first) = measures
+        .first_refusal
+        .as_ref()
+        .filter(|_| info.has_random_schedule)
+    {
+        let _ = write!(
+            text,
+            "\n{}",
+            paragraph(&format!("The first refusal was: {first}"))
+        );
+    }
+    for (title, is_fault) in [("Injected faults", true), ("Other operations", false)] {
+        let operations = operation_counts(summary, |action| action.is_fault() == is_fault);
+        if !operations.is_empty() {
+            let _ = writeln!(text, "\n{title}:\n{operations}");
+        }
+    }
+    let unchecked = unchecked_invariants(summary);
+    if !unchecked.is_empty() {
+        let _ = writeln!(
+            text,
+            "\nThese invariants were not tested, because no event could have violated them:\n{}",
+            wrapped_list(unchecked.into_iter().map(str::to_owned))
+        );
+    }
+    let exempt: Vec<_> = exemptions(info.model).collect();
+    if !exempt.is_empty() {
+        let title = format!("not promised by {}", info.model.name());
+        let table = Table::of(&exempt)
+            .left(&title, |(name, _)| (*name).to_owned())
+            .left("reason (none of them concerns safety)", |(_, reason)| {
+                (*reason).to_owned()
+            });
+        let _ = write!(text, "\n{}", table.text());
+    }
+    text
+}
+
+/// The checks that had to be skipped, each with the number of affected seeds. An operation whose
+/// triggering event never occurred is not reported for random faults, where that is common.
+pub(super) fn omissions(
+    info: &CampaignInfo<'_>,
+    summary: &CampaignSummary,
+) -> impl Iterator<Item = (Omission, u64)> {
+    let all = summary
+        .omissions
+        .iter()
+        .map(|(omission, seeds)| (*omission, *seeds));
+    all.filter(|(omission, _)| *omission != Omission::NoTrigger || !info.has_random_schedule)
+}
+
+/// A sentence if the store has stopped, or could have with other voters. Otherwise empty.
+fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
+    match info.store_majority {
+        StoreMajority::Kept => String::new(),
+        StoreMajority::Uncertain => paragraph(
+            "The store kept its majority, because its voters are assumed to be the first nodes, one \
+             for each driver.",
+        ),
+        StoreMajority::Lost => {
+            paragraph("The store lost the majority of its voters, and meanwhile renewed no lease.")
+        }
+    }
+}
+
+/// A warning if the runs stored a batch from which real Ignite nodes would read wrong holders.
+/// Otherwise empty.
+fn describe_misread_batches(summary: &CampaignSummary) -> String {
+    let Some(first) = summary.measures.first_misread else {
+        return String::new();
+    };
+    let batches = format!(
+        "{}, the first after {} s",
+        counted(summary.measures.misread_batches, "batch"),
+        decimal(first.micros() as f64 / 1e6, 1),
+    );
+    misread_warning(&batches) + "\n"
+}
+
+/// Number of injected faults in all runs.
+fn count_faults(summary: &CampaignSummary) -> u64 {
+    let faults = summary
+        .operations
+        .iter()
+        .filter(|(action, _)| action.is_fault());
+    faults.map(|(_, (times, _))| times).sum()
+}
+
+/// Whether partitions were not served, but the runs had few faults.
+fn has_few_outages(summary: &CampaignSummary) -> bool {
+    summary.measures.unserved.count() > 0
+        && !summary.operations.is_empty()
+        && count_faults(summary) < MIN_FAULTS * summary.seeds
+}
+
+/// How often each of the selected operations was executed.
+pub(crate) fn operation_counts(
+    summary: &CampaignSummary,
+    is_selected: impl Fn(Action) -> bool,
+) -> String {
+    let operations = summary.operations.iter();
+    let selected = operations.filter(|(action, _)| is_selected(**action));
+    wrapped_list(selected.map(|(action, (times, _))| format!("{action} {}", count(*times))))
+}
+
+/// How often each invariant was checked on an event that could violate it.
+fn checks_table(summary: &CampaignSummary) -> String {
+    let percent = |seeds: u64| seeds as f64 * 100.0 / summary.seeds.max(1) as f64;
+    Table::of(&summary.checks.iter().collect::<Vec<_>>())
+        .left("invariant", |(invariant, _)| invariant.name().to_owned())
+        .right("times checked", |(_, (times, _))| count(*times))
+        .right("seeds", |(_, (_, seeds))| count(*seeds))
+        .right("% of seeds", |(_, (_, seeds))| decimal(percent(*seeds), 1))
+        .text()
+}
+
+/// The names of the invariants that a model does not promise to keep, each with the reason.
+pub(super) fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
+    Invariant::ALL
+        .iter()
+        .filter_map(move |invariant| Some((invariant.name(), invariant.exemption(model.rules())?)))
+}
+
+/// The invariants that no event of any run could violate.
+fn unchecked_invariants(summary: &CampaignSummary) -> Vec<&'static str> {
+    let unchecked = summary.checks.iter().filter(|(_, (times, _))| *times == 0);
+    unchecked.map(|(invariant, _)| invariant.name()).collect()
+}
+
+/// The violated invariant, with the group and the time.
+pub(crate) fn violation_title(violation: &Violation) -> String {
+    let seconds = violation.elapsed.millis() as f64 / 1e3;
+    let group = violation
+        .group
+        .map(|group| format!(" in {group}"))
+        .unwrap_or_default();
+    format!("{}{group} at {seconds:.3} s", violation.invariant)
+}
+
+/// The violated invariant, and the two events that contradict each other.
+pub(crate) fn describe_violation(violation: &Violation) -> String {
+    let Violation {
+        invariant,
+        first,
+        second,
+        ..
+    } = violation;
+    format!(
+        "VIOLATION of {}\n{}\n{}\n",
+        violation_title(violation),
+        wrapped_text(&format!("{first}, but {second}.")),
+        wrapped_text(&format!("The rule is: {}.", invariant.rule()))
+    )
+}
