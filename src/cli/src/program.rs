@@ -33,7 +33,7 @@ use crate::commands::leases::Leases;
 use crate::commands::node::NodeArgs;
 use crate::commands::nodes::Nodes;
 use crate::commands::outages::Outages;
-use crate::commands::plan::Plan;
+use crate::commands::plan::args::Plan;
 use crate::commands::replay::Replay;
 use crate::commands::run::Run;
 use crate::commands::scenarios::{Completions, Manual, Scenarios};

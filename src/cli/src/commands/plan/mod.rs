@@ -5,12 +5,16 @@
 //! runs the simulations in parallel. With `--sweep` it does that for each combination of the values
 //! of one or two settings, and calls each combination a *cell*.
 //!
-//! `verdict.rs` and `sweep_verdict.rs` write the opening sentences, and the other submodules print
-//! the details.
+//! The flags are in `args.rs`. `verdict.rs` and `sweep_verdict.rs` write the opening sentences, and
+//! `summary.rs` completes them to the short answer. The details of `--all` come from `text.rs`,
+//! `side_by_side.rs` or `sweep.rs`.
 
+pub(crate) mod args;
 mod chart;
+mod json;
 mod page;
 mod problems;
+mod progress;
 mod report;
 mod settings;
 mod side_by_side;
@@ -18,146 +22,36 @@ mod summary;
 mod sweep;
 mod sweep_report;
 mod sweep_verdict;
+mod text;
 mod verdict;
 
-use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
-use clap::Args;
-use leasehold_embed::clock::{monotonic, wall_clock};
-use leasehold_format::model::ids::{AvailabilityZone, NodeName};
-use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::catalog::duration::parse_millis;
-use leasehold_metadata::catalog::setting::parse_bytes;
-use leasehold_metadata::config::{Origin, Surroundings};
-use leasehold_scenario::{ProcessNames, Scenario};
-use leasehold_sim::SimulationError;
+use leasehold_embed::clock::wall_clock;
+use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::config::Surroundings;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
-use leasehold_sim::plan::sweep::{Cell, Point, Setting, Sweep};
+use leasehold_sim::plan::sweep::{Cell, Point, Sweep};
 use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
-use leasehold_text::duration;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::leases::LeasesArgs;
 use crate::args::user_settings::UserSettings;
+use crate::commands::plan::args::Plan;
+use crate::commands::plan::progress::simulate_all;
 use crate::commands::plan::report::Report;
 use crate::commands::plan::settings::{ListedSettings, StorageFlags};
 use crate::commands::plan::sweep_report::SweepReport;
-use crate::output::basis::{Basis, ClusterArgs, SIMULATED};
-use crate::output::{
-    self, CommandError, Context, StatusLineGuard, count, file, live, paragraph, print_message,
-};
-
-const STORAGE: &str = "Stored bytes";
-const SWEEP: &str = "Sweep";
+use crate::output::basis::{Basis, SIMULATED};
+use crate::output::{self, CommandError, Context, count, file};
 
 const DEFAULT_PAUSE: Duration = Duration::from_secs(10);
 
-const MAX_PAUSE: Duration = Duration::from_secs(600);
-
 /// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
-
-/// Simulations run at the same time only while they have at most this many leases together, which
-/// take about 1 GB.
-const MAX_CONCURRENT_LEASES: usize = 1_000_000;
-
-/// Interval of progress lines if standard error is not a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Forecast late renewals, outages after failures, and stored bytes
-///
-/// The answer fits on one screen. It says whether leases are renewed in time, how long the crash of
-/// a node interrupts the service, how much is stored in a day, and when a limit is exceeded. The
-/// worst problem comes first.
-///
-/// With --all, the details follow. They show how much latency, clock skew and message loss the
-/// cluster tolerates, what each failure costs, and what each format stores. To compare many values
-/// of a setting instead, use --sweep.
-///
-/// You can describe the cluster with flags, or read it from a data directory, a running driver or a
-/// scenario. The operations of a scenario are left out, including those that create tables. To
-/// forecast growth, use --tables-per-day.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  leasehold plan                                   a cluster with 25,000 leases
-  leasehold plan --all                             the same, with all details
-  leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
-  leasehold plan --model ignite-3,leasehold        two models side by side
-  leasehold plan --model ignite-3 --sweep detection=2s..30s
-  leasehold plan --sweep tables=100..10000:5,nodes=3..48:3
-  leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
-  leasehold store-bench --store sled --json > disk.json
-  leasehold plan --store-latency disk.json
-  leasehold plan --sweep lease-interval=2s..30s,store-latency=1ms..2s \\
-      --html plan.html")]
-pub(crate) struct Plan {
-    /// Take the settings from this scenario: a built-in name (see `leasehold scenarios`) or a file
-    scenario: Option<String>,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-    /// Nodes that form an availability zone and fail together. Repeat the flag for each
-    /// availability zone. A stored cluster keeps its replicas where they are, and a new cluster
-    /// spreads them [default: the cluster's availability zones, if it has any]
-    #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
-    availability_zone: Vec<String>,
-    /// Also simulate a node that pauses for this long [default with ignite-3: 10s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
-    pause: Option<Duration>,
-    /// Also show the tolerances, each failure, each format and all settings. With --sweep, show
-    /// all tables
-    #[arg(long)]
-    all: bool,
-    /// Print JSON, which includes everything that --all shows
-    #[arg(long)]
-    json: bool,
-
-    /// Give each lease a random age of up to this time. By default the cluster is new, as in
-    /// `run`. Leases of different ages take more bytes
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = duration::parse,
-          default_value = "0s", conflicts_with_all = ["data", "url"])]
-    age: Duration,
-    /// Number of new tables per day. The forecast then includes their bytes, and says on which
-    /// date a limit is exceeded
-    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
-    tables_per_day: Option<f64>,
-    /// Number of new distribution zones per day, for a cluster in which only distribution zones
-    /// have leases
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
-    zones_per_day: Option<f64>,
-    /// Largest request that the store accepts [default: etcd's 1.5MiB, or no limit with ignite-3]
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes)]
-    max_request_bytes: Option<u64>,
-    /// Largest size of the store [default: etcd's 2GiB, or no limit with ignite-3]
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes)]
-    quota_bytes: Option<u64>,
-
-    /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection,
-    /// store-latency, network-delay, nodes or tables. Each range has N values (8 by default),
-    /// which grow by a constant factor
-    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…")]
-    sweep: Option<Sweep>,
-    /// Print CSV, with one line for each combination
-    #[arg(long, help_heading = SWEEP, requires = "sweep", conflicts_with = "json")]
-    csv: bool,
-    /// Also write an HTML page with a heat map and a chart
-    #[arg(long, help_heading = SWEEP, value_name = "FILE", requires = "sweep")]
-    html: Option<PathBuf>,
-    /// Let --html replace an existing file
-    #[arg(long, hide_short_help = true, help_heading = SWEEP, requires = "html")]
-    force: bool,
-    #[command(flatten)]
-    leases: LeasesArgs,
-}
 
 impl Plan {
     pub(crate) fn run(self, given: &UserSettings) -> Result<(), CommandError> {
@@ -193,78 +87,6 @@ impl Plan {
                 "--sweep takes one model: run it once for each".to_owned(),
             )),
         }
-    }
-
-    /// Refuses the flags that contradict `--sweep`, and gives the cluster the largest of the swept
-    /// sizes. That cluster is validated before any simulation, and decides how many of them fit
-    /// into memory at a time.
-    fn apply_sweep(&self, models: &mut [UserSettings]) -> Result<(), CommandError> {
-        for axis in self.sweep.iter().flat_map(Sweep::axes) {
-            let name = axis.setting.name();
-            if models
-                .iter()
-                .any(|given| given.settings.origin(name) == Origin::Flag)
-            {
-                return Err(CommandError::Usage(format!(
-                    "--{name} is also in --sweep: remove one"
-                )));
-            }
-            let Some(largest) = axis.values.last().filter(|_| axis.setting.is_count()) else {
-                continue;
-            };
-            if let Some((flag, _)) = self.cluster.flag() {
-                return Err(CommandError::Usage(format!(
-                    "--sweep can't change the {name} of the cluster of --{flag}: remove --{flag}, and describe the cluster with flags"
-                )));
-            }
-            if axis.setting == Setting::Tables && self.leases.is_given() {
-                return Err(CommandError::Usage(
-                    "--leases and the tables of --sweep both set the size: remove one".to_owned(),
-                ));
-            }
-            for given in &mut *models {
-                given
-                    .settings
-                    .add_layer(&sweep::to_flags(&[(axis.setting, *largest)]))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Gives the cluster of each model the size of `--leases`.
-    fn apply_leases(&self, models: &mut [UserSettings]) -> Result<(), CommandError> {
-        if !self.leases.is_given() {
-            return Ok(());
-        }
-        if let Some((flag, _)) = self.cluster.flag() {
-            return Err(CommandError::Usage(format!(
-                "--leases can't change the cluster of --{flag}: remove one of the two"
-            )));
-        }
-        // Compute the size once for all models. If one model has leases only for distribution
-        // zones, use that one, because the others then lose their tables too.
-        let has_only_zones = |given: &&UserSettings| {
-            Scenario::from_settings(&given.settings)
-                .is_ok_and(|scenario| scenario.has_only_zone_leases())
-        };
-        let Some(sized) = models.iter().find(has_only_zones).or(models.first()) else {
-            return Ok(());
-        };
-        let mut sized = sized.settings.clone();
-        self.leases.apply(&mut sized, None)?;
-        let config = sized.to_config()?;
-        // Build the list of tables only for a valid size, because an invalid one could be huge.
-        // `Self::basis` reports an invalid size later.
-        if config.validate().is_ok()
-            && let Some(note) = self.leases.describe_difference(&config.new_record().tables)
-        {
-            print_message(&note);
-        }
-        sized.remove("model");
-        for given in models {
-            given.settings.add_layer(&sized)?;
-        }
-        Ok(())
     }
 
     /// The cluster with the given settings and without faults, validated.
@@ -322,30 +144,6 @@ impl Plan {
         Ok(self.trial(&mut basis))
     }
 
-    /// The availability zones that the user has given with `--availability-zone`. They are named 1,
-    /// 2 and so on.
-    fn given_zones(
-        &self,
-        names: &ProcessNames,
-    ) -> Result<BTreeMap<AvailabilityZone, Vec<NodeName>>, CommandError> {
-        let mut zones = BTreeMap::new();
-        for (zone, number) in self.availability_zone.iter().zip(1..) {
-            let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
-            let indexes = indexes
-                .map_err(|why| CommandError::Usage(format!("--availability-zone: {why}")))?;
-            let nodes = names
-                .nodes()
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| indexes.contains(index));
-            zones.insert(
-                number.to_string().into(),
-                nodes.map(|(_, name)| name.clone()).collect(),
-            );
-        }
-        Ok(zones)
-    }
-
     /// Prints the report of one model, or those of several side by side.
     fn print_reports(&self, bases: &[Basis], trials: &[Trial]) -> Result<(), CommandError> {
         let reports = bases
@@ -353,11 +151,11 @@ impl Plan {
             .zip(trials)
             .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
-            ([report], true) => output::print_json(&report_json(report)),
-            ([report], false) if self.all => output::print(&report_text(report)),
+            ([report], true) => output::print_json(&json::report_json(report)),
+            ([report], false) if self.all => output::print(&text::of_report(report)),
             (reports, true) => {
-                let models: Value = reports.iter().map(report_json).collect();
-                output::print_json(&json!({ "models": models }))
+                let models: Value = reports.iter().map(json::report_json).collect();
+                output::print_json(&serde_json::json!({ "models": models }))
             }
             (reports, false) if self.all => output::print(&side_by_side::to_text(reports)),
             (reports, false) => output::print(&summary::of_reports(reports)),
@@ -395,24 +193,6 @@ impl Plan {
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
             storage: StorageForecast::of(trial, &hour, capacity).context("simulation")?,
             settings: self.listed_settings(basis, SIMULATED, capacity),
-        })
-    }
-
-    /// The limits of the store and the daily growth of the cluster, for the forecast of when a
-    /// limit is exceeded. A limit that the user has not given is the model's default.
-    fn capacity(&self, scenario: &Scenario) -> Result<Capacity, CommandError> {
-        if self.zones_per_day.is_some() && scenario.cluster.tables > 0 {
-            let why = "--zones-per-day needs a cluster in which only distribution zones have leases: use --tables-per-day";
-            return Err(CommandError::Usage(why.to_owned()));
-        }
-        let defaults = scenario.model.defaults(scenario.cluster.nodes);
-        let tables_per_day = self
-            .tables_per_day
-            .filter(|_| !scenario.has_only_zone_leases());
-        Ok(Capacity {
-            max_request_bytes: self.max_request_bytes.or(defaults.max_request_bytes),
-            quota_bytes: self.quota_bytes.or(defaults.quota_bytes),
-            tables_per_day: self.zones_per_day.or(tables_per_day),
         })
     }
 
@@ -480,7 +260,7 @@ impl Plan {
         let printed = if self.json {
             output::print_json(&report.to_json())
         } else if self.csv {
-            output::print(&sweep::to_csv(&report.cells))
+            output::print(&json::to_csv(&report.cells))
         } else if self.all {
             output::print(&report.to_text())
         } else {
@@ -524,91 +304,4 @@ fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
         surroundings.clock_skew = basis.scenario.clocks.max_offset;
     }
     surroundings
-}
-
-/// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in
-/// order.
-fn simulate_all<I: Sync, T: Send>(
-    trial: &Trial,
-    name: &str,
-    inputs: &[I],
-    simulate: &(dyn Fn(&I) -> Result<T, SimulationError> + Sync),
-) -> Result<Vec<T>, CommandError> {
-    let results: Vec<_> = inputs.iter().map(|_| Mutex::new(None)).collect();
-    run_tasks(trial, name, inputs.len(), &|index| {
-        if let Ok(mut result) = results[index].lock() {
-            *result = Some(simulate(&inputs[index]));
-        }
-    });
-    let results = results
-        .into_iter()
-        .filter_map(|result| result.into_inner().ok()?);
-    results.collect::<Result<_, _>>().context("simulation")
-}
-
-/// Runs a task for each index below `total`. Not generic, so that it is compiled once.
-fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sync)) {
-    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let threads = cores.min(MAX_CONCURRENT_LEASES / trial.state.leases.len().max(1));
-    let bar = live::progress_bar(&format!("simulated {{pos}} of {total} {name} {{wide_bar}}"));
-    bar.set_length(total as u64);
-    let _status_line = StatusLineGuard::new(&bar);
-    let next = AtomicUsize::new(0);
-    let last_line = Mutex::new(monotonic());
-    let work = || {
-        while let Some(index) =
-            Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < total)
-        {
-            task(index);
-            bar.inc(1);
-            if let Ok(mut last) = last_line.lock()
-                && bar.is_hidden()
-                && last.elapsed() >= LINE_INTERVAL
-            {
-                *last = monotonic();
-                print_message(&format!("simulated {} of {total} {name}", bar.position()));
-            }
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 1..threads {
-            scope.spawn(work);
-        }
-        work();
-    });
-}
-
-fn parse_rate(text: &str) -> Result<f64, String> {
-    let rate = text.parse().ok().filter(|rate| (0.1..=1e6).contains(rate));
-    rate.ok_or_else(|| "expected a number from 0.1 to 1000000".to_owned())
-}
-
-fn parse_pause(text: &str) -> Result<Duration, String> {
-    let pause = parse_millis(text)
-        .ok()
-        .filter(|pause| (MILLISECOND..=MAX_PAUSE).contains(pause));
-    pause.ok_or_else(|| "expected a time from 1ms to 10m, in whole milliseconds".to_owned())
-}
-
-/// The JSON of a report, with the problems that its verdict names.
-fn report_json(report: &Report<'_>) -> Value {
-    let mut json = report.to_json();
-    json["problems"] = json!(verdict::of_report(report).problems());
-    json
-}
-
-/// The whole text of a forecast for one model.
-fn report_text(report: &Report<'_>) -> String {
-    let mut cluster = report::describe_cluster(report.trial);
-    if let Some(assumptions) = verdict::assumptions(report.basis, SIMULATED) {
-        cluster += &paragraph(&assumptions);
-    }
-    let sources = verdict::sources_of_reports(std::slice::from_ref(report));
-    [
-        verdict::of_report(report).text(),
-        sources,
-        cluster,
-        report.details(),
-    ]
-    .join("\n")
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use leasehold_sim::plan::failures::OutageRange;
 
-use crate::commands::plan::report::{
-    MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, Report, TOLERANCES, WITHOUT_FAILOVER,
-    configuration_keys, describe_tolerance, heading, in_seconds, model_notes, outage_parts,
-    outage_time, percent,
+use crate::commands::plan::report::{Report, heading, in_seconds, percent};
+use crate::commands::plan::text::{
+    MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, TOLERANCES, WITHOUT_FAILOVER, configuration_keys,
+    describe_tolerance, model_notes, outage_parts, outage_time,
 };
 use crate::commands::plan::verdict;
 use crate::output::basis::SIMULATED;

@@ -1,8 +1,7 @@
-//! Prints the result of `plan --sweep` as tables, JSON or CSV. A sweep varies one or two settings,
+//! Prints the result of `plan --sweep` as tables. A sweep varies one or two settings,
 //! and a *cell* is the forecast for one combination of their values.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 use leasehold_format::model::time::{DurationExt, SHORT_LEASE};
 use leasehold_metadata::config::{Origin, Settings};
@@ -11,7 +10,7 @@ use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::storage::LimitKind;
 use leasehold_sim::plan::sweep::{self, Cell, Setting, Sweep};
 use leasehold_sim::plan::trial::Trial;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::commands::plan::problems::describe_lapse_causes;
 use crate::commands::plan::report::{self, heading, in_seconds, short_time};
@@ -29,20 +28,6 @@ pub(crate) const OUTAGE_NOTE: &str = "If only some partitions can fail over, the
 const MAX_WIDTH: usize = 80;
 
 const SHORT_LEGEND: &str = "* is recommended, ! is tight, ? may lapse, and - has no figure.\n";
-
-/// The CSV columns that follow the swept settings. They have the names of the JSON fields.
-/// `exceeded_limit` is an object in JSON, of which the CSV has only the `kind`. The `problems` are
-/// separated by spaces.
-const FIELDS: [&str; 8] = [
-    "verdict",
-    "is_recommended",
-    "margin_us",
-    "unserved_percent",
-    "node_outage_us",
-    "bytes_per_day",
-    "exceeded_limit",
-    "problems",
-];
 
 /// The values of a combination, as if they were given on the command line.
 pub(crate) fn to_flags(point: &[(Setting, sweep::Value)]) -> Settings {
@@ -312,43 +297,4 @@ fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> Strin
         .map(tables)
         .find(|text| text.lines().all(|line| line.chars().count() <= MAX_WIDTH))
         .unwrap_or_default()
-}
-
-pub(crate) fn cell_to_json(cell: &Cell) -> Value {
-    let mut object = json!(cell);
-    for (setting, value) in &cell.point {
-        object[field_name(*setting)] = json!(value.number());
-    }
-    object
-}
-
-fn field_name(setting: Setting) -> String {
-    let unit = if setting.is_count() { "" } else { "_us" };
-    format!("{}{unit}", setting.name().replace('-', "_"))
-}
-
-/// The sweep as CSV, with a line for each combination. Nothing is quoted, because no value contains
-/// a comma or a quote.
-pub(crate) fn to_csv(cells: &[Cell]) -> String {
-    let settings = cells
-        .iter()
-        .take(1)
-        .flat_map(|cell| &cell.point)
-        .map(|(setting, _)| field_name(*setting));
-    let names: Vec<_> = settings.chain(FIELDS.map(str::to_owned)).collect();
-    let mut text = names.join(",") + "\n";
-    for cell in cells.iter().map(cell_to_json) {
-        let values = names.iter().map(|name| match &cell[name] {
-            Value::Null => String::new(),
-            Value::String(text) => text.clone(),
-            Value::Object(_) => cell[name]["kind"].as_str().unwrap_or_default().to_owned(),
-            Value::Array(items) => {
-                let names: Vec<_> = items.iter().filter_map(Value::as_str).collect();
-                names.join(" ")
-            }
-            value => value.to_string(),
-        });
-        let _ = writeln!(text, "{}", values.collect::<Vec<_>>().join(","));
-    }
-    text
 }

@@ -4,11 +4,10 @@
 use leasehold_sim::plan::storage::Capacity;
 use leasehold_sim::plan::sweep::{Cell, Sweep};
 use leasehold_sim::plan::trial::Trial;
-use serde_json::{Value, json};
 
 use crate::commands::plan::settings::ListedSettings;
 use crate::commands::plan::verdict::{self, Statements};
-use crate::commands::plan::{report, summary, sweep, sweep_verdict};
+use crate::commands::plan::{summary, sweep, sweep_verdict};
 use crate::output::basis::Basis;
 use crate::output::paragraph;
 
@@ -72,15 +71,5 @@ impl SweepReport<'_> {
             self.describe_cluster(),
             self.settings.to_text()
         )
-    }
-
-    pub(crate) fn to_json(&self) -> Value {
-        let json = json!({
-            "settings": report::settings_to_json(self.trial),
-            "storage": self.capacity,
-            "cells": self.cells.iter().map(sweep::cell_to_json).collect::<Value>(),
-            "problems": self.statements().problems(),
-        });
-        self.basis.add_to_json(&self.fixed, json)
     }
 }
