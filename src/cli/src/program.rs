@@ -21,7 +21,6 @@ use crate::args::user_settings::{UserSettings, flag_names};
 use crate::args::{self, usage};
 use crate::commands::backup::{Backup, Restore};
 use crate::commands::check::args::Check;
-use crate::commands::compare::new_process::Job;
 use crate::commands::compare::{self, Compare};
 use crate::commands::convert::{Decode, Encode};
 use crate::commands::driver::DriverArgs;
@@ -174,7 +173,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
     if let Err(error) = signals::catch(abort::abort) {
         return CommandError::with_context("can't catch signals", error).report();
     }
-    if let Some(result) = Job::run_if_given() {
+    if let Some(result) = compare::new_process::run_job_if_given() {
         return result.map_or_else(CommandError::report, |()| ExitCode::SUCCESS);
     }
     let (arguments, given) = match parse_arguments() {

@@ -8,6 +8,7 @@ use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{self, DecodeError, EncodeError, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
+use leasehold_metadata::records::renewals::renewal_delta_bytes;
 use thiserror::Error;
 
 use crate::rounds::Rounds;
@@ -36,10 +37,10 @@ pub struct DeltaSeries {
     pub changed: usize,
     /// The size of the snapshot.
     pub snapshot_bytes: usize,
-    /// The size of all deltas together.
-    pub delta_bytes: usize,
-    /// The leases after the last delta.
-    pub last_batch: LeaseBatch,
+    /// The mean size of a delta.
+    pub mean_delta_bytes: f64,
+    /// The mean bytes per renewal, including the renewals that are stored as a snapshot.
+    pub mean_renewal_bytes: f64,
     /// The time to make the last delta.
     pub make: Timing,
     /// The time to apply the last delta.
@@ -49,15 +50,16 @@ pub struct DeltaSeries {
 }
 
 impl DeltaSeries {
-    /// Generates this number of `deltas`, each of which grants `changed` leases, and measures the
-    /// times of the last one.
+    /// Generates the deltas between two snapshots, each of which grants `changed` leases, and
+    /// measures the times of the last one.
     pub fn measure(
         batch: &LeaseBatch,
         changed: usize,
-        deltas: u32,
+        snapshot_every: u32,
         rounds: Option<u32>,
         on_progress: OnProgress<'_>,
     ) -> Result<Self, SeriesError> {
+        let deltas = snapshot_every - 1;
         let snapshot = codec::encode(Format::Columnar, batch)?;
         // Deltas apply to the decoded snapshot, whose dictionary can have another order.
         let batch = codec::decode(&snapshot)?.batch;
@@ -88,14 +90,59 @@ impl DeltaSeries {
             }
             None => Default::default(),
         };
+        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
+            // If no lease changes, each delta replaces the previous one. No snapshot is ever due,
+            // so every renewal costs just one such delta.
+            Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
+            _ => (
+                delta_bytes as f64 / f64::from(deltas),
+                (snapshot.len() + delta_bytes) as f64 / f64::from(snapshot_every),
+            ),
+        };
         Ok(Self {
             changed: last.map_or(0, |(_, renewal, _)| renewal.changed.len()),
             snapshot_bytes: snapshot.len(),
-            delta_bytes,
-            last_batch: delta_log.batch().clone(),
+            mean_delta_bytes,
+            mean_renewal_bytes,
             make,
             apply,
             rounds,
         })
+    }
+}
+
+/// Compares two series of deltas: one in which the renewals change no lease, and one in which each
+/// renewal also grants some leases.
+pub struct RenewalComparison {
+    /// The number of renewals from one snapshot to the next.
+    pub snapshot_every: u32,
+    /// The results, first those of the series without changes.
+    pub series: Result<Vec<DeltaSeries>, SeriesError>,
+}
+
+impl RenewalComparison {
+    /// Measures one series after the other. The progress starts at 0 for each.
+    pub fn measure(
+        batch: &LeaseBatch,
+        changed: usize,
+        snapshot_every: u32,
+        rounds: Option<u32>,
+        on_progress: OnProgress<'_>,
+    ) -> Self {
+        let mut changes = vec![0, changed];
+        changes.dedup();
+        let series = changes.into_iter().map(|changed| {
+            DeltaSeries::measure(batch, changed, snapshot_every, rounds, on_progress)
+        });
+        Self {
+            snapshot_every,
+            series: series.collect(),
+        }
+    }
+
+    /// The rounds of each series.
+    pub fn rounds(&self) -> Vec<Rounds> {
+        let series = self.series.iter().flatten();
+        series.map(|series| series.rounds).collect()
     }
 }

@@ -1,4 +1,7 @@
 //! [`QuietRenewals`]: the writes of a cluster in which no lease changes, to measure a store.
+//! [`renewal_delta_bytes`] gives the size of such a write as a delta.
+
+use std::time::Duration;
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{Format, naive_size};
@@ -163,6 +166,19 @@ impl QuietRenewals {
 pub fn advance_expiration(batch: &mut LeaseBatch) {
     let expiration = batch.common_expiration();
     batch.set_common_expiration(expiration.plus_millis(RENEWAL_INTERVAL_MS));
+}
+
+/// The typical size in bytes of a delta that renews these leases and changes nothing else. Returns
+/// `None` if no such delta can be encoded.
+///
+/// The delta contains the time since a lease last changed, so its size depends a little on that
+/// time. This function assumes half a day.
+pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
+    let log = DeltaLog::new(1, leases.clone());
+    let mut renewed = log.batch().clone();
+    let half_day = Duration::from_secs(12 * 3_600);
+    renewed.set_common_expiration(renewed.common_expiration().plus(half_day));
+    Some(log.make_delta(renewed, &[]).ok()?.1.len())
 }
 
 fn unexpected_reply(reply: StoreReply) -> RenewalError {

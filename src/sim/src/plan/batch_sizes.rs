@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::reader::varint_len;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
@@ -130,19 +129,6 @@ impl BatchSizes {
         };
         (0..MAX_AGE_BYTES).map(longer_than).sum::<usize>() as f64
     }
-}
-
-/// The typical size in bytes of a delta that renews these leases and changes nothing else. Returns
-/// `None` if no such delta can be encoded.
-///
-/// The delta contains the time since a lease last changed, so its size depends a little on that
-/// time. This function assumes half a day.
-pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
-    let log = DeltaLog::new(1, leases.clone());
-    let mut renewed = log.batch().clone();
-    let half_day = Duration::from_secs_f64(DAY_SECONDS) / 2;
-    renewed.set_common_expiration(renewed.common_expiration().plus(half_day));
-    Some(log.make_delta(renewed, &[]).ok()?.1.len())
 }
 
 /// A batch as it would be after the cluster has grown: the present leases, and the leases of many

@@ -17,12 +17,13 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::renewals::renewal_delta_bytes;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::{ComparedFormats, MERGED_BUCKET, UnstoredLog};
 use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRecord};
 use leasehold_scenario::Scenario;
 
-use crate::plan::batch_sizes::{BatchSizes, renewal_delta_bytes};
+use crate::plan::batch_sizes::BatchSizes;
 use crate::plan::rules::ForecastRules;
 use crate::plan::writes::{DAY_SECONDS, WriteRates};
 

@@ -3,11 +3,11 @@
 
 use leasehold_compare::formats::FormatVariant;
 use leasehold_compare::overview::Overview;
+use leasehold_compare::sweep::Point;
 use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::Format;
 use leasehold_text::numbers::are_about_equal;
 
-use crate::commands::compare::sweep::Point;
 use crate::output::against_naive;
 
 /// One figure of a format, of which less is better.

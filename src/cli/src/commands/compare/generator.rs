@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use leasehold_compare::generator::{Generator, Objects};
 use leasehold_compare::subject::Subject;
+use leasehold_compare::sweep::Point;
 use leasehold_format::codec::samples::Sample;
 use leasehold_input::json_lines::MAX_LEASES;
 use leasehold_metadata::config::{ClusterShape, Settings};
 
-use crate::commands::compare::sweep::Point;
 use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
 
 /// What the user has chosen for a generated workload. Everything else stays as it is in that

@@ -7,17 +7,13 @@
 //! The crate `leasehold-compare` does the measuring. This module chooses the report from the flags,
 //! and its submodules format the results.
 
-mod baseline;
 mod best;
-mod difference;
 mod differences;
-mod entry;
 mod exchange;
 mod formats;
 mod generator;
 pub(crate) mod new_process;
 mod page;
-mod reading;
 mod renewals;
 mod results;
 mod sketches;
@@ -28,14 +24,21 @@ mod ticket;
 mod times;
 mod unused;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Command};
+use leasehold_compare::baseline::differences::Differences;
+use leasehold_compare::baseline::entry::Entry;
+use leasehold_compare::baseline::job::{Deltas, Job};
+use leasehold_compare::baseline::saved::{Baseline, Mismatch};
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList, all_codecs, compared_codecs};
 use leasehold_compare::overview::{COMPACT_V2_NOTE, Overview};
+use leasehold_compare::renewals::RenewalComparison;
 use leasehold_compare::rounds::Rounds;
+use leasehold_compare::steps::StepSizes;
 use leasehold_compare::subject::Subject;
+use leasehold_compare::sweep::Point;
 use leasehold_compare::timing::MIN_ROUNDS;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::breakdown::BatchProfile;
@@ -43,18 +46,13 @@ use leasehold_metadata::reports::gate::Limits;
 use leasehold_scenario::keys;
 use serde_json::{Value, json};
 
-use crate::args::input_file::check_doubt;
+use crate::args::baseline;
+use crate::args::input_file::{Input, check_doubt};
 use crate::args::user_settings::UserSettings;
-use crate::commands::compare::baseline::Baseline;
-use crate::commands::compare::differences::Differences;
-use crate::commands::compare::entry::Entry;
 use crate::commands::compare::formats::Comparison;
-use crate::commands::compare::new_process::{Deltas, Job};
-use crate::commands::compare::renewals::{RenewalComparison, plain_renewal};
+use crate::commands::compare::renewals::plain_renewal;
 use crate::commands::compare::results::Results;
-use crate::commands::compare::steps::StepSizes;
 use crate::commands::compare::subject::{SHAPE_SETTINGS, SubjectArgs};
-use crate::commands::compare::sweep::Point;
 use crate::commands::compare::ticket::TICKET;
 use crate::commands::compare::times::{
     measurements, percentiles_text, print_results, print_warnings, with_progress,
@@ -63,7 +61,8 @@ use crate::commands::compare::unused::Unused;
 use crate::output::basis::Basis;
 use crate::output::live::progress_bar;
 use crate::output::{
-    CommandError, StatusLineGuard, file, gate, print, print_json, print_message, warn, wrapped_text,
+    CommandError, Context, StatusLineGuard, file, gate, print, print_json, print_message, warn,
+    wrapped_text,
 };
 
 /// Benchmark size and speed of the formats (alias: bench)
@@ -196,7 +195,7 @@ impl Compare {
         if self.exchange && !shows_all {
             return exchange::run_requests(self.rounds);
         }
-        let baseline = self.baseline.as_deref().map(Baseline::read).transpose()?;
+        let baseline = self.baseline.as_deref().map(read_baseline).transpose()?;
         let differences =
             baseline.map(|baseline| Differences::new(baseline, self.fail_above, self.all));
         if !points.is_empty() && self.single_batch_flag().is_none() {
@@ -408,7 +407,14 @@ impl Compare {
                     deltas: None,
                     rounds: self.rounds,
                 };
-                differences.add(batch, Some(point), &saved, Entry::of_codecs(&times), job)?;
+                let now = Entry::of_codecs(&times);
+                differences.add(
+                    batch.len(),
+                    Some(point),
+                    &saved,
+                    now,
+                    new_process::runner(job, batch),
+                )?;
             }
             results.add(&subject, Some(point), times);
         }
@@ -424,7 +430,11 @@ impl Compare {
         } else if self.csv {
             print(&results.csv())
         } else if let Some(differences) = &differences {
-            print(&format!("{}.\n{}", results.description, differences.text()))
+            print(&format!(
+                "{}.\n{}",
+                results.description,
+                differences::text(differences)
+            ))
         } else {
             print(&results.text(self.rounds))
         };
@@ -466,10 +476,12 @@ impl Compare {
         } else if self.measures_all() {
             let batch = subject.batch();
             let changed = self.changed.unwrap_or(batch.len().div_ceil(1000));
-            let renewals = RenewalComparison::measure(batch, changed, snapshot_every, self.rounds);
+            let renewals = with_progress(|on_progress| {
+                RenewalComparison::measure(batch, changed, snapshot_every, self.rounds, on_progress)
+            });
             rounds.extend(renewals.rounds());
             if let Some(differences) = &mut differences {
-                let now = [Entry::of_codecs(&times), renewals.entries()].concat();
+                let now = [Entry::of_codecs(&times), Entry::of_renewals(&renewals)].concat();
                 let job = Job {
                     has_all_codecs: true,
                     deltas: self.all.then_some(Deltas {
@@ -478,7 +490,13 @@ impl Compare {
                     }),
                     rounds: self.rounds,
                 };
-                differences.add(batch, None, &saved, now, job)?;
+                differences.add(
+                    batch.len(),
+                    None,
+                    &saved,
+                    now,
+                    new_process::runner(job, batch),
+                )?;
             }
             self.print_all(subject, &times, &renewals, differences.as_ref())
         } else {
@@ -515,9 +533,10 @@ impl Compare {
     }
 
     fn print_steps(&self, subject: &Subject) -> Result<(), CommandError> {
-        let sizes = StepSizes::measure(subject)?;
+        let sizes = with_progress(|on_progress| StepSizes::measure(subject.batch(), on_progress));
+        let sizes = sizes.context(subject.name())?;
         if self.json {
-            let mut json = sizes.json();
+            let mut json = steps::json(&sizes);
             json["batch"] = json!(subject.name());
             json["gaps"] = json!(subject.gaps());
             json["assumed_starts"] = json!(subject.assumed_ages());
@@ -525,7 +544,11 @@ impl Compare {
             return print_json(&json);
         }
         let gaps = subject.gaps_text();
-        print(&format!("{}\n{}{gaps}", subject.title(), sizes.text()))
+        print(&format!(
+            "{}\n{}{gaps}",
+            subject.title(),
+            steps::text(&sizes)
+        ))
     }
 
     fn print_all(
@@ -542,7 +565,7 @@ impl Compare {
             json["description"] = json!(subject.description());
             json["leases_checksum"] = json!(subject.checksum());
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
-            json["delta"] = renewals.json();
+            json["delta"] = renewals::json(renewals);
             json["gaps"] = json!(subject.gaps());
             json["assumed_starts"] = json!(subject.assumed_ages());
             json["listing"] = json!(subject.listing());
@@ -552,22 +575,48 @@ impl Compare {
             return print_results(with_differences(json, differences));
         }
         if let Some(differences) = differences {
-            return print(&format!("{}{}", subject.title(), differences.text()));
+            return print(&format!(
+                "{}{}",
+                subject.title(),
+                differences::text(differences)
+            ));
         }
         print(&format!(
             "{}\n{}\n{}{}",
             overview_text(subject, times, ""),
             comparison.text(),
-            renewals.text(),
+            renewals::text(renewals),
             subject.gaps_text()
         ))
+    }
+}
+
+/// Reads a file, or standard input for `-`.
+fn read_baseline(path: &Path) -> Result<Baseline, CommandError> {
+    let file = Input::new(path.to_owned()).name();
+    let refuse = |why: &str| {
+        CommandError::Usage(format!(
+            "--baseline {file} is not a saved comparison of the formats ({why}): save one with `leasehold compare --json`, without --steps, --exchange or --sketches"
+        ))
+    };
+    let mut baseline = baseline::read(path, Baseline::parse, refuse)?;
+    if let Some(defect) = baseline.defect() {
+        return Err(refuse(defect));
+    }
+    baseline.file = file;
+    Ok(baseline)
+}
+
+impl From<Mismatch> for CommandError {
+    fn from(error: Mismatch) -> Self {
+        Self::Usage(error.to_string())
     }
 }
 
 /// Adds the fields `baseline` and `gate` to a JSON report, if their flags are given.
 fn with_differences(mut report: Value, differences: Option<&Differences>) -> Value {
     if let Some(differences) = differences {
-        report["baseline"] = differences.json();
+        report["baseline"] = differences::json(differences);
         if let Some(verdict) = differences.verdict() {
             report["gate"] = json!(verdict);
         }

@@ -1,13 +1,14 @@
 //! [`Results`] as an HTML page: charts of the size and the times, and the table.
 
+use leasehold_compare::baseline::differences::Differences;
 use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
+use leasehold_compare::sweep::Point;
 use leasehold_format::codec::Format;
 
-use crate::commands::compare::differences::Differences;
+use crate::commands::compare::differences;
 use crate::commands::compare::results::{MeasuredBatch, Results};
-use crate::commands::compare::sweep::Point;
 use crate::commands::compare::times::page_fault_warning;
 use crate::output::page::{Banner, Page, table_row, x_tick, x_title, y_tick};
 use crate::output::{bytes, rounded_time};
@@ -87,7 +88,7 @@ pub(super) fn to_html(
     // A report in text has this warning on standard output, so the page can't take it from standard
     // error like the others.
     let warnings = Vec::from_iter(page_fault_warning(rounds).map(str::to_owned));
-    let mut sections = differences.map(Differences::html).unwrap_or_default();
+    let mut sections = differences.map(differences::html).unwrap_or_default();
     for chart in CHARTS {
         let drawing = match results.batches.as_slice() {
             [batch] => chart.bars(&batch.overview),

@@ -5,12 +5,12 @@ use leasehold_compare::codec::{CodecResult, CodecTimes};
 use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::subject::Subject;
+use leasehold_compare::sweep::Point;
 use leasehold_input::listing::ListingSummary;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use serde_json::{Value, json};
 
 use crate::commands::compare::best::describe_best;
-use crate::commands::compare::sweep::Point;
 use crate::commands::compare::times::{
     describe_rounds, measurements, percentiles_text, result_json, with_rounds,
 };

@@ -1,88 +1,16 @@
-//! [`Point`]: one value of the list that `--leases`, `--nodes`, `--partitions` or `--age` has.
-//!
-//! `compare` measures one batch for each value of such a list. The whole series is called a
-//! *sweep*.
+//! Reads the [`Point`]s of a sweep from the flag that has a list.
 
 use std::time::Duration;
 
-use leasehold_format::model::time::DurationExt;
+use leasehold_compare::sweep::Point;
 
 use crate::args::leases::parse_count;
 use crate::args::user_settings::UserSettings;
-use crate::output::{CommandError, count, counted, short_duration};
+use crate::output::CommandError;
 
 /// Maximum number of values in a list. It is low because each value gives a batch that takes
 /// seconds to measure.
 const MAX_BATCHES: usize = 20;
-
-/// One value from the list that a flag of `compare` has. The command measures one batch for each
-/// value.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Point {
-    Leases(u32),
-    Nodes(u32),
-    /// The partitions of each table.
-    Partitions(u32),
-    Age(Duration),
-}
-
-impl Point {
-    /// The name of the flag that has the list.
-    pub(super) const fn flag(self) -> &'static str {
-        match self {
-            Self::Leases(_) => "leases",
-            Self::Nodes(_) => "nodes",
-            Self::Partitions(_) => "partitions",
-            Self::Age(_) => "age",
-        }
-    }
-
-    /// The name of the value in CSV and JSON.
-    pub(super) const fn field(self) -> &'static str {
-        match self {
-            Self::Age(_) => "age_ms",
-            _ => self.flag(),
-        }
-    }
-
-    /// The title of an axis or a column with such values.
-    pub(super) const fn title(self) -> &'static str {
-        match self {
-            Self::Partitions(_) => "partitions per table",
-            _ => self.flag(),
-        }
-    }
-
-    /// The value in CSV and JSON.
-    pub(super) fn number(self) -> u64 {
-        match self {
-            Self::Leases(number) | Self::Nodes(number) | Self::Partitions(number) => number.into(),
-            Self::Age(age) => age.millis(),
-        }
-    }
-
-    /// The value in a table: `25,000` or `30d`.
-    pub(super) fn text(self) -> String {
-        match self {
-            Self::Age(age) => short_duration(age),
-            _ => count(self.number()),
-        }
-    }
-
-    /// Describes the batch of this point, which has this number of leases.
-    pub(super) fn describe(self, leases: usize) -> String {
-        let leases = counted(leases as u64, "lease");
-        match self {
-            Self::Leases(_) => leases,
-            Self::Nodes(nodes) => format!("{}, {leases}", counted(nodes.into(), "node")),
-            Self::Partitions(partitions) => {
-                let partitions = counted(partitions.into(), "partition");
-                format!("{partitions} per table, {leases}")
-            }
-            Self::Age(_) => format!("Age {}, {leases}", self.text()),
-        }
-    }
-}
 
 /// The values of the flag that has a list, ascending and without repetitions. Fails if several
 /// flags have a list. If none has one, the result is the single value of `--leases`, or empty.

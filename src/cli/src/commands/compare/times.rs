@@ -5,6 +5,7 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
+use leasehold_compare::baseline::entry::{Conditions, processor};
 use leasehold_compare::codec::{CodecErrorKind, CodecTimes};
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::{Measurement, OnProgress, Timing};
@@ -12,7 +13,6 @@ use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::commands::compare::entry::Conditions;
 use crate::output::{CommandError, Table, print, print_json, rounded_time, warn};
 
 /// Shows a progress bar while `measure` runs.
@@ -142,15 +142,4 @@ pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
     results["date"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
     results["processor"] = json!(processor());
     print_json(&results)
-}
-
-/// The model of the processor, or its architecture where the system names no model.
-pub(super) fn processor() -> String {
-    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = info
-        .lines()
-        .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    model
-        .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
-        .to_owned()
 }

@@ -3,26 +3,37 @@
 //! `differences.rs` compares its figures with new ones. The file may come from an earlier release,
 //! so only the fields that the comparison needs are required.
 
-use std::path::Path;
-
-use leasehold_compare::subject::Subject;
 use leasehold_format::codec::breakdown::{BatchProfile, estimate_size};
+use leasehold_format::quoting::escape_control;
+use leasehold_text::numbers::counted;
 use serde::Deserialize;
+use thiserror::Error;
 
-use crate::args::baseline;
-use crate::args::input_file::Input;
-use crate::commands::compare::entry::{Conditions, Entry, Figures, Micros};
-use crate::commands::compare::renewals::delta_name;
-use crate::commands::compare::sweep::Point;
-use crate::output::{CommandError, counted, escape_control};
+use crate::baseline::entry::{Conditions, Entry, Figures, Micros, delta_name};
+use crate::subject::Subject;
+use crate::sweep::Point;
+
+/// The error for a baseline that is about other leases, or is another kind of report.
+#[derive(Debug, Error)]
+#[error(
+    "--baseline {file} {problem}: repeat the flags with which it was saved, or save a new baseline"
+)]
+pub struct Mismatch {
+    file: String,
+    problem: String,
+}
 
 /// The saved results of one batch, or of a sweep.
 #[derive(Deserialize)]
-pub(super) struct Baseline {
+pub struct Baseline {
+    /// The name of the file in messages. The caller sets it.
     #[serde(skip)]
     pub file: String,
+    /// The version of the program that has written the file.
     pub version: String,
+    /// The time of the measurement, in RFC 3339.
     pub date: String,
+    /// The model of the processor.
     pub processor: String,
     /// The name of the workload, the file or the cluster.
     batch: String,
@@ -85,28 +96,8 @@ struct SavedSeries {
 }
 
 impl Baseline {
-    /// Reads a file, or standard input for `-`.
-    pub(crate) fn read(path: &Path) -> Result<Self, CommandError> {
-        let file = Input::new(path.to_owned()).name();
-        let refuse = |why: &str| {
-            CommandError::Usage(format!(
-                "--baseline {file} is not a saved comparison of the formats ({why}): save one with `leasehold compare --json`, without --steps, --exchange or --sketches"
-            ))
-        };
-        let baseline: Self = baseline::read(path, Self::parse, refuse)?;
-        let mut formats = baseline.formats.iter().chain(&baseline.results).peekable();
-        if formats.peek().is_none() {
-            return Err(refuse("it has no results"));
-        }
-        if formats.any(|format| {
-            format.error.is_none() && format.entry(format.conditions).figures.is_none()
-        }) {
-            return Err(refuse("a format lacks its size or its times"));
-        }
-        Ok(Self { file, ..baseline })
-    }
-
-    fn parse(json: &[u8]) -> serde_json::Result<Self> {
+    /// Parses a saved report. The caller must look at its [`defect`](Self::defect).
+    pub fn parse(json: &[u8]) -> serde_json::Result<Self> {
         // `flatten` would keep all unknown fields of a large file in memory.
         Ok(Self {
             conditions: serde_json::from_slice(json)?,
@@ -114,13 +105,22 @@ impl Baseline {
         })
     }
 
+    /// Says in a few words why this report is no comparison of the formats. `None` if it is one.
+    pub fn defect(&self) -> Option<&'static str> {
+        let mut formats = self.formats.iter().chain(&self.results).peekable();
+        if formats.peek().is_none() {
+            return Some("it has no results");
+        }
+        formats
+            .any(|format| {
+                format.error.is_none() && format.entry(format.conditions).figures.is_none()
+            })
+            .then_some("a format lacks its size or its times")
+    }
+
     /// The saved entries of this batch. `point` is the value of the batch in a sweep. Fails if the
     /// file is about other leases.
-    pub(crate) fn entries(
-        &self,
-        subject: &Subject,
-        point: Option<Point>,
-    ) -> Result<Vec<Entry>, CommandError> {
+    pub fn entries(&self, subject: &Subject, point: Option<Point>) -> Result<Vec<Entry>, Mismatch> {
         let leases = subject.batch().len();
         match (point, self.leases) {
             (Some(point), None) => {
@@ -162,7 +162,7 @@ impl Baseline {
                 let saved = saved.replace('\n', " ");
                 Err(self.mismatch(&format!(
                     "is about \"{:.200}\", but the leases of this batch differ from those, for example in their holders or ages",
-                    escape_control(&saved)
+                    escape_control(&saved, &['\t'])
                 )))
             }
             // The formats take turns with more codecs in the report of a single batch, which
@@ -198,11 +198,11 @@ impl Baseline {
         }
     }
 
-    fn mismatch(&self, problem: &str) -> CommandError {
-        CommandError::Usage(format!(
-            "--baseline {} {problem}: repeat the flags with which it was saved, or save a new baseline",
-            self.file
-        ))
+    fn mismatch(&self, problem: &str) -> Mismatch {
+        Mismatch {
+            file: self.file.clone(),
+            problem: problem.to_owned(),
+        }
     }
 }
 

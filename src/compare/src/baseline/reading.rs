@@ -3,10 +3,10 @@
 //!
 //! The constants come from some hundred processes on idle and on shared virtual machines.
 
-use leasehold_compare::formats::FormatVariant;
 use leasehold_text::percentile::percentile;
 
-use crate::commands::compare::entry::{Conditions, Entry, Micros};
+use crate::baseline::entry::{Conditions, Entry, Micros};
+use crate::formats::FormatVariant;
 
 /// The least noise of a time, as a share. On an idle machine, the fastest round of most codecs
 /// varies by about this much between processes.
@@ -120,7 +120,7 @@ impl Drift {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::compare::entry::Figures;
+    use crate::baseline::entry::Figures;
 
     fn micros(min: f64, median: f64) -> Micros {
         Micros { min, median }

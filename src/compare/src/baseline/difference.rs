@@ -4,54 +4,36 @@
 //! because other load only ever adds time. Its change is real only if it exceeds the *noise*.
 
 use leasehold_metadata::reports::gate::Threshold;
+use leasehold_text::numbers::decimal;
+use serde::Serialize;
 
-use crate::commands::compare::entry::Figures;
-use crate::commands::compare::reading::{MIN_NOISE, Reading};
-use crate::output::{count, decimal, rounded_micros};
+use crate::baseline::entry::Figures;
+use crate::baseline::reading::{MIN_NOISE, Reading};
 
 /// A growth of a time is believed only if this many processes have seen it on an idle machine.
 const MIN_IDLE_PROCESSES: usize = 3;
 
 /// What is measured of each format.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Figure {
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum Figure {
+    /// The encoded size, in bytes.
+    #[serde(rename = "bytes")]
     Size,
+    /// The time to encode, in microseconds.
+    #[serde(rename = "encode_us")]
     Encode,
+    /// The time to decode, in microseconds.
+    #[serde(rename = "decode_us")]
     Decode,
 }
 
 impl Figure {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Size => "bytes",
-            Self::Encode => "encode",
-            Self::Decode => "decode",
-        }
-    }
-
-    /// The name in JSON.
-    pub(super) const fn field(self) -> &'static str {
-        match self {
-            Self::Size => "bytes",
-            Self::Encode => "encode_us",
-            Self::Decode => "decode_us",
-        }
-    }
-
     /// The words before the name of a format in a sentence.
     pub(super) const fn phrase(self) -> &'static str {
         match self {
             Self::Size => "size of",
             Self::Encode => "time to encode",
             Self::Decode => "time to decode",
-        }
-    }
-
-    /// Formats a number of bytes, or a time in microseconds.
-    pub(super) fn text(self, value: f64) -> String {
-        match self {
-            Self::Size => count(value as u64),
-            Self::Encode | Self::Decode => rounded_micros(value),
         }
     }
 }
@@ -75,16 +57,20 @@ pub(super) enum Finding {
 }
 
 /// One figure of one format in both measurements. The amounts are bytes or microseconds.
-pub(super) struct Difference {
+pub struct Difference {
+    /// The name of the codec, or of the series of deltas.
     pub format: String,
+    /// What is compared.
     pub figure: Figure,
+    /// The saved amount.
     pub baseline: f64,
+    /// The new amount.
     pub value: f64,
     /// The largest change that says nothing about the format.
     pub noise: f64,
     /// The [drift](Reading::drift) for which `value` is corrected.
-    pub drift: f64,
-    pub obstacle: Option<Obstacle>,
+    pub(super) drift: f64,
+    pub(super) obstacle: Option<Obstacle>,
     /// The part of `noise` that no new measurement can remove.
     noise_of_baseline: f64,
     /// The highest value that enough processes vouch for, in their medians too.
@@ -158,7 +144,8 @@ impl Difference {
         })
     }
 
-    pub(super) fn is_real(&self) -> bool {
+    /// Whether the change is proven, and not just noise.
+    pub fn is_real(&self) -> bool {
         let has_shrunk = self.value < self.baseline - self.noise;
         let has_grown = self.confirmed > self.baseline + self.noise;
         self.obstacle.is_none() && (has_shrunk || has_grown)
@@ -198,11 +185,12 @@ impl Difference {
     }
 
     /// An amount in percent of the baseline. `None` if the baseline is 0.
-    pub(super) fn percent(&self, amount: f64) -> Option<f64> {
+    pub fn percent(&self, amount: f64) -> Option<f64> {
         (self.baseline > 0.0).then(|| 100.0 * amount / self.baseline)
     }
 
-    pub(super) fn change_text(&self) -> String {
+    /// The change in percent, with its sign.
+    pub fn change_text(&self) -> String {
         let change = self.value - self.baseline;
         let sign = if change < 0.0 { '-' } else { '+' };
         match self.percent(change.abs()) {
@@ -213,27 +201,18 @@ impl Difference {
         }
     }
 
-    pub(super) fn noise_text(&self) -> String {
+    /// The noise in percent. It is empty for a size, and `?` for times that can't be compared.
+    pub fn noise_text(&self) -> String {
         match self.percent(self.noise) {
             _ if self.obstacle.is_some() => "?".to_owned(),
             Some(percent) if self.figure != Figure::Size => percent_text(percent),
             _ => String::new(),
         }
     }
-
-    /// The word for a real change, or an empty text.
-    pub(super) fn word(&self) -> &'static str {
-        match (self.figure, self.value > self.baseline) {
-            _ if !self.is_real() => "",
-            (Figure::Size, true) => "LARGER",
-            (Figure::Size, false) => "smaller",
-            (_, true) => "SLOWER",
-            (_, false) => "faster",
-        }
-    }
 }
 
-pub(super) fn percent_text(percent: f64) -> String {
+/// Formats a percentage, with one decimal if it is below 10.
+pub fn percent_text(percent: f64) -> String {
     format!("{} %", decimal(percent, usize::from(percent < 9.95)))
 }
 
