@@ -4,9 +4,10 @@
 //!   for each of its intervals;
 //! * [`explanation`] finds the cause of a large batch, among the [`events`] of its size record;
 //! * [`export`] writes these figures as CSV and JSON;
-//! * [`gate`] has the limits and the verdict of `--fail-above`;
+//! * [`baseline`] compares two runs, and [`gate`] has the limits and the verdict of `--fail-above`;
 //! * [`lease_entries`] writes leases as JSON.
 
+pub mod baseline;
 pub mod events;
 pub mod explanation;
 pub mod export;

@@ -30,6 +30,8 @@ use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::records::SizeRecord;
+use leasehold_metadata::reports::baseline::Comparison;
+use leasehold_metadata::reports::baseline::runs::Runs;
 use leasehold_metadata::reports::export as size_records;
 use leasehold_metadata::reports::gate::{Limits, Threshold};
 use leasehold_metadata::reports::sizes::{
@@ -42,9 +44,6 @@ use crate::args::parse_revision;
 use crate::args::range::TimeRangeArgs;
 use crate::args::source::{Source, SourceArgs};
 use crate::commands::outages::cluster_time;
-use crate::commands::sizes::baseline::Comparison;
-use crate::commands::sizes::baseline::run::Run;
-use crate::commands::sizes::baseline::runs::{Runs, nothing_to_compare};
 use crate::commands::sizes::export::{RowExport, write_report_json};
 use crate::commands::sizes::notes::Notes;
 use crate::commands::sizes::page::SizesPage;
@@ -310,12 +309,17 @@ impl Sizes {
         source: Source,
         range: SizeRequest,
     ) -> Result<(), CommandError> {
-        let baseline = Run::open(path)?.ok_or_else(|| {
-            CommandError::Usage(format!("--baseline {} has no batches", path.display()))
-        })?;
-        let current = Run::of_store(source)?.ok_or_else(nothing_to_compare)?;
+        let (baseline, of_baseline) = baseline::open(path)?;
+        let (current, of_current) = baseline::read_current(source)?;
+        let runs = Runs::new(baseline, current, range.since, range.until)?;
+        for name in runs.damaged() {
+            warn(format_args!(
+                "the figures of {name} lack batches whose size records were damaged"
+            ));
+        }
         let comparison = Comparison::of(
-            &Runs::new(baseline, current, range.since, range.until)?,
+            &runs,
+            [&of_baseline, &of_current],
             self.width(),
             self.max_rows().max(MAX_INTERVALS),
             self.fail_above,

@@ -4,9 +4,10 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::commands::sizes::baseline::Comparison;
-use crate::commands::sizes::baseline::elapsed::{describe_period, elapsed_text};
-use crate::commands::sizes::baseline::spans::Figures;
+use leasehold_metadata::reports::baseline::Comparison;
+use leasehold_metadata::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use leasehold_metadata::reports::baseline::spans::Figures;
+
 use crate::commands::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};
 use crate::commands::sizes::page::MAX_STEPS;
 use crate::commands::sizes::time_axis::{MAX_TIME_STEPS, tick};
@@ -30,7 +31,7 @@ pub(crate) fn to_html(comparison: &Comparison, name: &str, baseline: &Path) -> S
         let mut row = vec![elapsed_text(interval.from)];
         for cell in [text::stored, text::largest] {
             let (old, new) = (cell(&interval.baseline), cell(&interval.current));
-            row.extend([old.text(), new.text(), text::change(old.value, new.value)]);
+            row.extend([old.text(), new.text(), change(old.value, new.value)]);
         }
         row
     });

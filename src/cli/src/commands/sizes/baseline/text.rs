@@ -3,15 +3,20 @@
 use std::io::{self, Write};
 
 use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::reports::baseline::Comparison;
+use leasehold_metadata::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use leasehold_metadata::reports::baseline::run::RunTotals;
+use leasehold_metadata::reports::baseline::spans::Figures;
 
-use crate::commands::sizes::baseline::elapsed::{describe_period, elapsed_text};
-use crate::commands::sizes::baseline::spans::Figures;
-use crate::commands::sizes::baseline::{Comparison, Totals};
 use crate::commands::sizes::peaks::size;
 use crate::output::marks::estimate_mark;
-use crate::output::{Table, count, decimal, table, wrapped_text};
+use crate::output::{Table, count, table, wrapped_text};
 
 pub(super) const TOTALS_HEADER: [&str; 4] = ["", "baseline", "this run", "change"];
+
+const CSV_HEADER: &str = "from_ms,to_ms,\
+    baseline_batches,baseline_stored_bytes,baseline_largest_bytes,baseline_is_estimate,\
+    current_batches,current_stored_bytes,current_largest_bytes,current_is_estimate";
 
 pub(super) const ESTIMATE_NOTE: &str =
     "≈ marks an estimate from sizes that are only kept as sums over a longer time.";
@@ -39,10 +44,10 @@ impl Cell {
     }
 }
 
-fn cells(totals: &Totals) -> [(&'static str, Cell); 8] {
-    let (figures, distribution) = (totals.figures, totals.distribution);
+fn cells(totals: &RunTotals) -> [(&'static str, Cell); 8] {
+    let figures = totals.figures;
     let sum = |value: u64| Cell::bytes(value, figures.is_estimate);
-    let percentile = |value| Cell::bytes(value, distribution.distribution_is_estimate);
+    let percentile = |value| Cell::bytes(value, totals.distribution_is_estimate);
     let batches = Cell {
         show: count,
         ..sum(figures.batches)
@@ -53,12 +58,9 @@ fn cells(totals: &Totals) -> [(&'static str, Cell); 8] {
         ("  for bookkeeping", sum(figures.bookkeeping_bytes)),
         ("naive", sum(figures.naive_bytes)),
         ("largest batch", largest(&figures)),
-        ("median batch", percentile(distribution.median_bytes)),
-        ("99th percentile", percentile(distribution.p99_bytes)),
-        (
-            "busiest second",
-            percentile(distribution.busiest_second_bytes),
-        ),
+        ("median batch", percentile(totals.median_bytes)),
+        ("99th percentile", percentile(totals.p99_bytes)),
+        ("busiest second", percentile(totals.busiest_second_bytes)),
     ]
 }
 
@@ -68,22 +70,6 @@ pub(super) fn stored(figures: &Figures) -> Cell {
 
 pub(super) fn largest(figures: &Figures) -> Cell {
     Cell::bytes(figures.largest_bytes, figures.is_estimate)
-}
-
-/// The change from `old` to `new` in percent, with its sign.
-pub(super) fn change(old: Option<u64>, new: Option<u64>) -> String {
-    match old.zip(new) {
-        Some((old, new)) if old == new => "none".to_owned(),
-        Some((old @ 1.., new)) => {
-            let sign = if new > old { '+' } else { '-' };
-            let percent = 100.0 * new.abs_diff(old) as f64 / old as f64;
-            format!(
-                "{sign}{} %",
-                decimal(percent, if percent < 100.0 { 2 } else { 0 })
-            )
-        }
-        _ => "-".to_owned(),
-    }
 }
 
 /// Says which time is compared, and how the runs differ in their times.
@@ -144,27 +130,19 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
 
 /// Writes one line for each interval.
 pub(crate) fn write_csv(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
-    write!(out, "from_ms,to_ms")?;
-    for run in ["baseline", "current"] {
-        write!(
-            out,
-            ",{run}_batches,{run}_stored_bytes,{run}_largest_bytes,{run}_is_estimate"
-        )?;
-    }
-    writeln!(out)?;
+    let mut csv = csv::Writer::from_writer(out);
+    csv.write_record(CSV_HEADER.split(','))?;
+    let cells = |run: Figures| {
+        (
+            run.batches,
+            run.stored_bytes,
+            run.largest_bytes,
+            run.is_estimate,
+        )
+    };
     for interval in &comparison.intervals {
-        write!(out, "{},{}", interval.from.millis(), interval.to.millis())?;
-        for run in [interval.baseline, interval.current] {
-            let largest = run
-                .largest_bytes
-                .map_or(String::new(), |bytes| bytes.to_string());
-            write!(
-                out,
-                ",{},{},{largest},{}",
-                run.batches, run.stored_bytes, run.is_estimate
-            )?;
-        }
-        writeln!(out)?;
+        let (from, to) = (interval.from.millis(), interval.to.millis());
+        csv.serialize((from, to, cells(interval.baseline), cells(interval.current)))?;
     }
-    Ok(())
+    csv.flush()
 }

@@ -6,12 +6,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use leasehold_metadata::reports::gate::{Threshold, Verdict};
-
-use crate::commands::sizes::baseline::elapsed::{describe_period, elapsed_text};
-use crate::commands::sizes::baseline::runs::Runs;
-use crate::commands::sizes::baseline::spans::Bounds;
-use crate::commands::sizes::baseline::text::change;
+use crate::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use crate::reports::baseline::runs::Runs;
+use crate::reports::baseline::spans::Bounds;
+use crate::reports::gate::{Threshold, Verdict};
 
 /// The sentences of a [`Verdict`].
 #[derive(Default)]
@@ -39,13 +37,11 @@ pub(super) fn judge(runs: &Runs, compared: &Range<Duration>, limit: Threshold) -
     }
     // The figures say nothing about a growth after the first flaw in one of the runs.
     let mut sound_end = compared.end;
-    for (name, run) in runs.named() {
-        if runs.is_damaged(run) {
-            doubts.push(format!(
-                "The figures of {name} lack batches whose size records were damaged. Repeat that \
-                 run, or choose another range."
-            ));
-        }
+    for name in runs.damaged() {
+        doubts.push(format!(
+            "The figures of {name} lack batches whose size records were damaged. Repeat that run, \
+             or choose another range."
+        ));
     }
     if let Some(damaged) = &runs.baseline.damaged
         && runs.is_damaged(&runs.baseline)

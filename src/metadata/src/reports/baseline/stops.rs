@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::reports::summary::SizeSummary;
 
-use crate::commands::sizes::baseline::spans::Span;
+use crate::reports::baseline::spans::Span;
+use crate::reports::summary::SizeSummary;
 
 /// The renewal interval of a run that is too short to show its own.
 const DEFAULT_RENEWAL_INTERVAL: Duration = Duration::from_millis(2_500);

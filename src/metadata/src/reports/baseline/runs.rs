@@ -4,16 +4,29 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
+use thiserror::Error;
 
-use crate::commands::sizes::baseline::elapsed::describe_period;
-use crate::commands::sizes::baseline::run::Run;
-use crate::commands::sizes::baseline::stops::{Stop, jitter};
-use crate::output::CommandError;
+use crate::reports::baseline::elapsed::describe_period;
+use crate::reports::baseline::run::Run;
+use crate::reports::baseline::stops::{Stop, jitter};
 
 /// Long runs count as equally long if they differ by at most one part in this many.
 const LENGTH_PRECISION: u32 = 1_000;
 
-pub(crate) struct Runs {
+/// Why two runs can't be compared as the user has asked.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct ComparisonError(pub(super) String);
+
+impl ComparisonError {
+    /// The error for a range or a store without batches.
+    pub fn no_batches() -> Self {
+        Self("no batch is stored in this range, so there is nothing to compare".to_owned())
+    }
+}
+
+/// A baseline, and the current run that is compared with it.
+pub struct Runs {
     pub(super) baseline: Run,
     pub(super) current: Run,
     /// The time that should be compared: the range that the user gave, or all that either run has.
@@ -24,12 +37,12 @@ pub(crate) struct Runs {
 
 impl Runs {
     /// `since` and `until` are times of the `current` run.
-    pub(crate) fn new(
+    pub fn new(
         baseline: Run,
         current: Run,
         since: ClusterTime,
         until: Option<ClusterTime>,
-    ) -> Result<Self, CommandError> {
+    ) -> Result<Self, ComparisonError> {
         let (old, new) = (&baseline.period, &current.period);
         let from = current.elapsed(since);
         let to = match until {
@@ -39,11 +52,11 @@ impl Runs {
         };
         let selected = from.max(new.start)..to.min(new.end);
         if selected.is_empty() || !current.has_batches_in(&selected) {
-            return Err(nothing_to_compare());
+            return Err(ComparisonError::no_batches());
         }
         let common = selected.start.max(old.start)..selected.end.min(old.end);
         if common.is_empty() {
-            return Err(CommandError::Usage(format!(
+            return Err(ComparisonError(format!(
                 "the runs have no elapsed time in common: the baseline has {}, and this range has \
                  {}. Choose another range, or a longer baseline",
                 describe_period(old),
@@ -116,6 +129,12 @@ impl Runs {
         aligned
     }
 
+    /// The names of the runs that can lack batches, because size records were damaged.
+    pub fn damaged(&self) -> impl Iterator<Item = &'static str> {
+        let runs = self.named().into_iter();
+        runs.filter_map(|(name, run)| self.is_damaged(run).then_some(name))
+    }
+
     /// Whether the time to compare can lack batches of `run`, because size records were damaged.
     pub(super) fn is_damaged(&self, run: &Run) -> bool {
         run.damaged.as_ref().is_some_and(|damaged| {
@@ -146,10 +165,4 @@ impl Runs {
         }
         found
     }
-}
-
-pub(crate) fn nothing_to_compare() -> CommandError {
-    CommandError::Usage(
-        "no batch is stored in this range, so there is nothing to compare".to_owned(),
-    )
 }

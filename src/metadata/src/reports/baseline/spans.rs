@@ -6,10 +6,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::records::SizeRecord;
-use leasehold_metadata::reports::sizes::SizeBucket;
-use leasehold_metadata::reports::summary::SizeSummary;
 use serde::Serialize;
+
+use crate::records::SizeRecord;
+use crate::reports::sizes::SizeBucket;
+use crate::reports::summary::SizeSummary;
 
 /// The largest error with which the totals of two runs are shown, as a share of their batches or
 /// their bytes.
@@ -17,11 +18,12 @@ pub(super) const MAX_ERROR: f64 = 0.01;
 
 /// Successive batches of which only the sums are known: a single one, a bucket, or all merged ones.
 #[derive(Clone)]
-pub(super) struct Span {
+pub struct Span {
+    /// The time of the batches.
     pub times: Range<ClusterTime>,
-    pub batches: u64,
+    pub(super) batches: u64,
     /// `None` unless the span is a single batch.
-    pub single: Option<SingleBatch>,
+    pub(super) single: Option<SingleBatch>,
     stored_bytes: u64,
     record_bytes: u64,
     naive_bytes: u64,
@@ -47,7 +49,8 @@ pub(super) struct Bounds {
 
 /// The figures of a run in a period.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Figures {
+#[allow(missing_docs)] // The sums have the same meaning as in a `SizeBucket`.
+pub struct Figures {
     pub batches: u64,
     pub stored_bytes: u64,
     pub record_bytes: u64,
@@ -57,9 +60,9 @@ pub(super) struct Figures {
     /// Whether these figures are estimates, because an end of the period is inside a bucket.
     pub is_estimate: bool,
     #[serde(skip)]
-    pub stored_bounds: Bounds,
+    pub(super) stored_bounds: Bounds,
     #[serde(skip)]
-    pub largest_bounds: Bounds,
+    pub(super) largest_bounds: Bounds,
 }
 
 impl Figures {
@@ -70,7 +73,8 @@ impl Figures {
 }
 
 impl Span {
-    pub(super) fn of_row(row: &SizeRecord) -> Self {
+    /// The span of a single batch.
+    pub fn of_row(row: &SizeRecord) -> Self {
         Self {
             times: row.time..row.time + MILLISECOND,
             batches: 1,

@@ -4,28 +4,22 @@
 //! from the first batch that the cluster has stored. A run is read once, so an interval takes no
 //! query.
 
-use std::borrow::Cow;
 use std::ops::Range;
-use std::path::Path;
 use std::time::Duration;
 
-use leasehold_daemon::recovery::store_path;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
-use leasehold_metadata::reports::export::SavedSizes;
-use leasehold_metadata::reports::sizes::{DamagedRange, SizeRequest};
-use leasehold_metadata::reports::summary::SizeSummary;
-use leasehold_stores::sled::is_store;
 use serde::Serialize;
 
-use crate::args::baseline;
-use crate::args::source::{Source, open_data};
-use crate::commands::sizes::baseline::spans::{self, Bounds, Figures, MAX_ERROR, Span};
-use crate::commands::sizes::baseline::stops::{self, Stop};
-use crate::output::CommandError;
+use crate::reports::baseline::spans::{self, Bounds, Figures, MAX_ERROR, Span};
+use crate::reports::baseline::stops::{self, Stop};
+use crate::reports::export::SavedSizes;
+use crate::reports::sizes::{DamagedRange, SizeBucket, SizeReport, SizeRequest};
+use crate::reports::summary::SizeSummary;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(crate) struct Run {
+/// The batches of one run.
+pub struct Run {
     /// The time of the first batch of the cluster.
     start: ClusterTime,
     /// The elapsed time for which the run has batches.
@@ -35,22 +29,23 @@ pub(crate) struct Run {
     pub(super) renewal_interval: Duration,
     pub(super) stops: Vec<Stop>,
     spans: Vec<Span>,
-    data: RunData,
+    /// The document, unless the run is a store.
+    saved: Option<SavedSizes>,
 }
 
-#[allow(clippy::large_enum_variant, reason = "a comparison has only two runs")]
-enum RunData {
-    Store(Source),
-    Saved(SavedSizes),
-}
-
-/// The figures of a period that don't follow from sums.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Distribution {
+/// The sums of a run in the compared period, and the figures that don't follow from sums.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct RunTotals {
+    /// The sums.
+    #[serde(flatten)]
+    pub figures: Figures,
+    /// The size of the median batch.
     pub median_bytes: Option<u64>,
+    /// The 99th percentile of the sizes.
     pub p99_bytes: Option<u64>,
+    /// The most bytes that were stored in one second.
     pub busiest_second_bytes: Option<u64>,
-    /// Whether one of the three figures is an estimate or only a lower bound.
+    /// Whether a percentile or the busiest second is an estimate or only a lower bound.
     pub distribution_is_estimate: bool,
 }
 
@@ -61,7 +56,6 @@ impl Run {
         summary: &SizeSummary,
         start: Option<ClusterTime>,
         damaged: Option<DamagedRange>,
-        data: RunData,
     ) -> Option<Self> {
         let times = times_of(summary)?;
         let start = start.unwrap_or(times.start);
@@ -73,63 +67,28 @@ impl Run {
             renewal_interval,
             stops: stops::find(&spans, summary, start, renewal_interval),
             spans,
-            data,
+            saved: None,
         })
     }
 
-    /// The batches of a store. `None` if there are none.
-    pub(crate) fn of_store(source: Source) -> Result<Option<Self>, CommandError> {
-        // An instance goes on storing and merging. If the rows are read first, the buckets have all
-        // that it merges in the meantime.
-        let mut rows = Vec::new();
-        source.for_each_size_page(ClusterTime::ZERO, None, |page| {
-            rows.extend(page.iter().map(Span::of_row));
-            Ok(())
-        })?;
-        let until = rows.last().map(|row| row.times.end);
-        let mut report = source.size_report(SizeRequest::between(ClusterTime::ZERO, None))?;
-        if until.is_some() && report.summary.last_time >= until {
-            report = source.size_report(SizeRequest::between(ClusterTime::ZERO, until))?;
-        }
-        let Some(times) = times_of(&report.summary) else {
-            return Ok(None);
-        };
+    /// The batches of a store: the `rows` that it still has, and the `buckets` of the merged ones.
+    /// `report` covers all of them. `None` if there are no batches.
+    pub fn of_store(
+        mut rows: Vec<Span>,
+        buckets: &[SizeBucket],
+        report: &SizeReport,
+    ) -> Option<Self> {
+        let times = times_of(&report.summary)?;
         if let Some(merged) = report.merged {
             rows.retain(|row| row.times.start > merged.last_time);
         }
-        let buckets = source.merged_buckets(report.merged)?;
-        let spans = spans::join(&buckets, rows, &report.summary, &times);
-        let data = RunData::Store(source);
-        Ok(Self::new(
-            spans,
-            &report.summary,
-            report.start,
-            report.damaged,
-            data,
-        ))
+        let spans = spans::join(buckets, rows, &report.summary, &times);
+        Self::new(spans, &report.summary, report.start, report.damaged)
     }
 
-    /// Opens a data directory, or reads a saved `sizes --json`. `None` if it has no batches.
-    pub(crate) fn open(path: &Path) -> Result<Option<Self>, CommandError> {
-        if path.is_dir() {
-            if !is_store(&store_path(path)) {
-                return Err(CommandError::Usage(format!(
-                    "--baseline {} has no store: give the data directory of a run",
-                    path.display()
-                )));
-            }
-            return Self::of_store(open_data(path).map_err(baseline::unusable)?);
-        }
-        let saved = baseline::read(path, SavedSizes::parse, |why| {
-            CommandError::Usage(format!(
-                "--baseline {} is not the output of `leasehold sizes --json` ({why}): give such a \
-                 file, without --by table or --baseline, or give a data directory",
-                path.display()
-            ))
-        })?;
-        let Some(times) = times_of(&saved.summary) else {
-            return Ok(None);
-        };
+    /// The batches of a saved `sizes --json`. `None` if there are none.
+    pub fn of_saved(saved: SavedSizes) -> Option<Self> {
+        let times = times_of(&saved.summary)?;
         let (buckets, rows) = match &saved.rows {
             Some(rows) => (
                 &saved.merged_buckets,
@@ -139,18 +98,13 @@ impl Run {
         };
         let buckets = buckets.as_deref().unwrap_or_default();
         let spans = spans::join(buckets, rows, &saved.summary, &times);
-        let (summary, start, damaged) = (saved.summary.clone(), saved.start, saved.damaged);
-        Ok(Self::new(
-            spans,
-            &summary,
-            start,
-            damaged,
-            RunData::Saved(saved),
-        ))
+        let mut run = Self::new(spans, &saved.summary, saved.start, saved.damaged)?;
+        run.saved = Some(saved);
+        Some(run)
     }
 
     pub(super) const fn is_saved(&self) -> bool {
-        matches!(self.data, RunData::Saved(_))
+        self.saved.is_some()
     }
 
     pub(super) fn elapsed(&self, time: ClusterTime) -> Duration {
@@ -230,21 +184,21 @@ impl Run {
         spans::add_up(&self.spans, &self.times(period), self.renewal_interval)
     }
 
-    pub(super) fn figures_and_distribution(
-        &self,
-        period: &Range<Duration>,
-    ) -> Result<(Figures, Distribution), CommandError> {
+    /// The request for the sizes of a period.
+    pub(super) fn request(&self, period: &Range<Duration>) -> SizeRequest {
         let times = self.times(period);
-        let mut summary = self.summary(&times)?;
+        SizeRequest::between(times.start, Some(times.end))
+    }
+
+    /// The totals of a period, from a `summary` that covers at least its time.
+    pub(super) fn totals(&self, period: &Range<Duration>, mut summary: SizeSummary) -> RunTotals {
+        let times = self.times(period);
         let mut figures = self.figures(period);
-        if let RunData::Saved(SavedSizes {
-            rows: Some(rows), ..
-        }) = &self.data
-        {
+        if let Some(rows) = self.saved.as_ref().and_then(|saved| saved.rows.as_ref()) {
             let first = rows.partition_point(|row| row.time < times.start);
             let end = rows.partition_point(|row| row.time < times.end);
             if (end - first) as u64 == figures.batches {
-                summary = Cow::Owned(SizeSummary::of(&rows[first..end]));
+                summary = SizeSummary::of(&rows[first..end]);
             }
         }
         // The summary can cover more than the period. Its peaks count only if they are inside.
@@ -260,25 +214,14 @@ impl Run {
             .filter(|second| second.time < times.end && times.start < second.time + SECOND);
         let other_batches = summary.rows.abs_diff(figures.batches);
         let is_close = other_batches as f64 <= MAX_ERROR * figures.batches as f64;
-        let distribution = Distribution {
+        RunTotals {
+            figures,
             median_bytes: summary.median_bytes.filter(|_| is_close),
             p99_bytes: summary.p99_bytes.filter(|_| is_close),
             busiest_second_bytes: second.map(|second| second.stored_bytes),
             distribution_is_estimate: summary.percentiles_are_estimates
                 || other_batches > 0
                 || second.is_some_and(|second| second.is_lower_bound),
-        };
-        Ok((figures, distribution))
-    }
-
-    /// A summary that covers at least these times.
-    fn summary(&self, times: &Range<ClusterTime>) -> Result<Cow<'_, SizeSummary>, CommandError> {
-        match &self.data {
-            RunData::Saved(saved) => Ok(Cow::Borrowed(&saved.summary)),
-            RunData::Store(source) => {
-                let request = SizeRequest::between(times.start, Some(times.end));
-                Ok(Cow::Owned(source.size_report(request)?.summary))
-            }
         }
     }
 
