@@ -23,6 +23,9 @@ use crate::plan::trial::Trial;
 /// In the forecast of a driver's crash, the driver is started again after this time.
 pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
 
+/// The length of a pause, if the user has not chosen one.
+const DEFAULT_PAUSE: Duration = Duration::from_secs(10);
+
 /// A failure for which `plan` forecasts the outage.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(tag = "failure", rename_all = "kebab-case")]
@@ -88,7 +91,59 @@ pub struct FailureCost {
     pub store_majority: StoreMajority,
 }
 
+impl FailureCost {
+    /// The longest outage that ends, whether or not its partition can fail over.
+    #[doc(hidden)]
+    pub fn longest_outage(&self) -> Duration {
+        let stranded = self.without_failover.map(|range| range.worst.unserved);
+        self.outage.worst.unserved.max(stranded.unwrap_or_default())
+    }
+
+    /// The number of partitions that are not served again.
+    #[doc(hidden)]
+    pub fn lost_partitions(&self) -> usize {
+        self.outage.worst.lost + self.without_failover.map_or(0, |range| range.worst.lost)
+    }
+}
+
 impl Failure {
+    /// The failures to simulate for `trial`: crashes of the busiest node, of each availability zone
+    /// and of the driver, a planned stop, and possibly a pause. `all` has the trials of all
+    /// compared models, which get the same kinds of failures so that their reports line up.
+    #[doc(hidden)]
+    pub fn all_for(trial: &Trial, all: &[Trial], pause: Option<Duration>) -> Vec<Self> {
+        let node = trial.busiest_node();
+        let mut failures = vec![Self::Nodes {
+            nodes: node.clone(),
+        }];
+        let zones = &trial.scenario.availability_zones;
+        for nodes in zones.values().filter(|nodes| !nodes.is_empty()) {
+            failures.push(Self::Nodes {
+                nodes: nodes.clone(),
+            });
+        }
+        let may_have_standby = |trial: &Trial| {
+            trial.scenario.can_replace_driver() || !trial.scenario.world_rules().store_runs_on_nodes
+        };
+        if all.iter().any(may_have_standby) {
+            failures.push(Self::DriverWithStandby);
+        }
+        let has_single_driver = all.iter().any(|trial| !trial.scenario.can_replace_driver());
+        if has_single_driver {
+            failures.push(Self::OnlyDriver);
+        }
+        failures.push(Self::PlannedStop {
+            nodes: node.clone(),
+        });
+        let shows_pause = all
+            .iter()
+            .any(|trial| ForecastRules::of(trial.scenario.model).has_random_timers);
+        let pause = pause.or(shows_pause.then_some(DEFAULT_PAUSE));
+        failures.extend(pause.map(|pause| Self::Pause { nodes: node, pause }));
+        failures.dedup();
+        failures
+    }
+
     /// Searches for the best and the worst moment of the failure, and simulates it at both moments
     /// in the cluster of `trial`.
     ///

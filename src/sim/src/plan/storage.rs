@@ -138,6 +138,12 @@ pub struct Crossing {
 }
 
 impl Crossing {
+    /// Whether the cluster exceeds the limit as it is now.
+    #[doc(hidden)]
+    pub fn is_already_exceeded(&self) -> bool {
+        matches!((self.tables, self.after_days), (None, None | Some(0.0)))
+    }
+
     /// Whether the limit is known to be exceeded within the next [`FORECAST_DAYS`] days.
     pub fn is_within_forecast(&self) -> bool {
         self.after_days.is_some_and(|days| days <= FORECAST_DAYS)

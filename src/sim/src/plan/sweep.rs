@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold_format::model::time::{
     DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, SignedDuration, as_micros,
 };
+use leasehold_metadata::config::{Origin, Settings};
 use leasehold_text::duration;
 use serde::Serialize;
 
@@ -256,10 +257,56 @@ impl FromStr for Sweep {
 /// One combination of values in a sweep: each swept setting with its value.
 pub type Point = Vec<(Setting, Value)>;
 
+/// The values of a combination, as if they were given on the command line.
+#[doc(hidden)]
+pub fn to_flags(point: &[(Setting, Value)]) -> Settings {
+    let mut flags = Settings::default();
+    for (setting, value) in point {
+        let value: serde_json::Value = match *value {
+            Value::Time(time) => format!("{}us", time.micros()).into(),
+            Value::Count(count) => count.into(),
+        };
+        flags.set(setting.name(), value, Origin::Flag);
+    }
+    flags
+}
+
 impl Sweep {
     /// The axis of the rows, and then that of the columns if there is one.
     pub fn axes(&self) -> impl Iterator<Item = &Axis> {
         [&self.rows].into_iter().chain(&self.columns)
+    }
+
+    /// Whether the setting with this name is swept.
+    #[doc(hidden)]
+    pub fn varies(&self, name: &str) -> bool {
+        self.axes().any(|axis| axis.setting.name() == name)
+    }
+
+    /// The value of the first row in which all cells are good. `cells` must be in the order of
+    /// [`points`](Self::points).
+    #[doc(hidden)]
+    pub fn first_good_row(&self, cells: &[Cell], is_good: fn(&Cell) -> bool) -> Option<Value> {
+        let mut rows = self.rows.values.iter().zip(cells.chunks(self.width()));
+        let (value, _) = rows.find(|(_, row)| row.iter().all(is_good))?;
+        Some(*value)
+    }
+
+    /// The first axis that tells the `selected` cells from the `others`, and the values that the
+    /// selected cells have on it.
+    #[doc(hidden)]
+    pub fn separate(&self, selected: &[&Cell], others: &[&Cell]) -> Option<(&Axis, Vec<Value>)> {
+        self.axes().find_map(|axis| {
+            let occurs_in = |cells: &[&Cell], value: Value| {
+                cells
+                    .iter()
+                    .any(|cell| cell.point.contains(&(axis.setting, value)))
+            };
+            let mut values = axis.values.clone();
+            values.retain(|value| occurs_in(selected, *value));
+            let is_shared = values.iter().any(|value| occurs_in(others, *value));
+            (!is_shared).then_some((axis, values))
+        })
     }
 
     /// The number of columns of the printed table, which is 1 if only one setting is swept.

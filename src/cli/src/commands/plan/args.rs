@@ -12,12 +12,11 @@ use leasehold_metadata::catalog::setting::parse_bytes;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::plan::storage::Capacity;
-use leasehold_sim::plan::sweep::{Setting, Sweep};
+use leasehold_sim::plan::sweep::{Setting, Sweep, to_flags};
 use leasehold_text::duration;
 
 use crate::args::leases::LeasesArgs;
 use crate::args::user_settings::UserSettings;
-use crate::commands::plan::sweep;
 use crate::output::basis::ClusterArgs;
 use crate::output::{CommandError, print_message};
 
@@ -142,7 +141,7 @@ impl Plan {
             for given in &mut *models {
                 given
                     .settings
-                    .add_layer(&sweep::to_flags(&[(axis.setting, *largest)]))?;
+                    .add_layer(&to_flags(&[(axis.setting, *largest)]))?;
             }
         }
         Ok(())

@@ -25,16 +25,13 @@ mod sweep_verdict;
 mod text;
 mod verdict;
 
-use std::time::Duration;
-
 use leasehold_embed::clock::wall_clock;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::config::Surroundings;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
-use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
-use leasehold_sim::plan::sweep::{Cell, Point, Sweep};
+use leasehold_sim::plan::sweep::{Cell, Point, Sweep, to_flags};
 use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
 use serde_json::Value;
@@ -47,8 +44,6 @@ use crate::commands::plan::settings::{ListedSettings, StorageFlags};
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{self, CommandError, Context, count, file};
-
-const DEFAULT_PAUSE: Duration = Duration::from_secs(10);
 
 /// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
@@ -137,7 +132,7 @@ impl Plan {
     /// The cluster of one combination of a sweep. It is the same as if the values of that
     /// combination were flags.
     fn trial_at(&self, basis: &Basis, point: &Point) -> Result<Trial, CommandError> {
-        let mut basis = self.without_faults(basis.with(&sweep::to_flags(point))?)?;
+        let mut basis = self.without_faults(basis.with(&to_flags(point))?)?;
         let config = basis.scenario.config();
         config.validate_timings(surroundings_with_clocks(&basis))?;
         basis.scenario.validate()?;
@@ -146,10 +141,9 @@ impl Plan {
 
     /// Prints the report of one model, or those of several side by side.
     fn print_reports(&self, bases: &[Basis], trials: &[Trial]) -> Result<(), CommandError> {
-        let reports = bases
-            .iter()
-            .zip(trials)
-            .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
+        let reports = bases.iter().zip(trials).map(|(basis, trial)| {
+            self.report(basis, trial, Failure::all_for(trial, trials, self.pause))
+        });
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
             ([report], true) => output::print_json(&json::report_json(report)),
             ([report], false) if self.all => output::print(&text::of_report(report)),
@@ -194,42 +188,6 @@ impl Plan {
             storage: StorageForecast::of(trial, &hour, capacity).context("simulation")?,
             settings: self.listed_settings(basis, SIMULATED, capacity),
         })
-    }
-
-    /// The failures to simulate for `trial`: crashes of the busiest node, of each availability zone
-    /// and of the driver, a planned stop, and possibly a pause. `all` has the trials of all
-    /// compared models, which get the same kinds of failures so that their reports line up.
-    fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
-        let node = trial.busiest_node();
-        let mut failures = vec![Failure::Nodes {
-            nodes: node.clone(),
-        }];
-        let zones = &trial.scenario.availability_zones;
-        for nodes in zones.values().filter(|nodes| !nodes.is_empty()) {
-            failures.push(Failure::Nodes {
-                nodes: nodes.clone(),
-            });
-        }
-        let may_have_standby = |trial: &Trial| {
-            trial.scenario.can_replace_driver() || !trial.scenario.world_rules().store_runs_on_nodes
-        };
-        if all.iter().any(may_have_standby) {
-            failures.push(Failure::DriverWithStandby);
-        }
-        let has_single_driver = all.iter().any(|trial| !trial.scenario.can_replace_driver());
-        if has_single_driver {
-            failures.push(Failure::OnlyDriver);
-        }
-        failures.push(Failure::PlannedStop {
-            nodes: node.clone(),
-        });
-        let shows_pause = all
-            .iter()
-            .any(|trial| ForecastRules::of(trial.scenario.model).has_random_timers);
-        let pause = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE));
-        failures.extend(pause.map(|pause| Failure::Pause { nodes: node, pause }));
-        failures.dedup();
-        Ok(failures)
     }
 
     fn print_sweep(&self, basis: &Basis, trial: &Trial, sweep: &Sweep) -> Result<(), CommandError> {

@@ -62,10 +62,7 @@ impl ListedSettings {
         flags: StorageFlags,
         capacity: Capacity,
     ) -> Self {
-        let is_swept = |name| {
-            let mut axes = sweep.into_iter().flat_map(Sweep::axes);
-            axes.any(|axis| axis.setting.name() == name)
-        };
+        let is_swept = |name| sweep.is_some_and(|sweep| sweep.varies(name));
         let others = keys()
             .filter(|key| USED_SECTIONS.contains(&key.section) || key.name == "balance")
             .map(|key| key.name)

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_format::model::time::{DurationExt, SHORT_LEASE};
-use leasehold_metadata::config::{Origin, Settings};
+use leasehold_format::model::time::SHORT_LEASE;
+use leasehold_metadata::config::Settings;
 use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::storage::LimitKind;
-use leasehold_sim::plan::sweep::{self, Cell, Setting, Sweep};
+use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Value, to_flags};
 use leasehold_sim::plan::trial::Trial;
-use serde_json::json;
 
 use crate::commands::plan::problems::describe_lapse_causes;
 use crate::commands::plan::report::{self, heading, in_seconds, short_time};
@@ -29,36 +28,22 @@ const MAX_WIDTH: usize = 80;
 
 const SHORT_LEGEND: &str = "* is recommended, ! is tight, ? may lapse, and - has no figure.\n";
 
-/// The values of a combination, as if they were given on the command line.
-pub(crate) fn to_flags(point: &[(Setting, sweep::Value)]) -> Settings {
-    let mut flags = Settings::default();
-    for (setting, value) in point {
-        let value = match *value {
-            sweep::Value::Time(time) => json!(format!("{}us", time.micros())),
-            sweep::Value::Count(count) => json!(count),
-        };
-        flags.set(setting.name(), value, Origin::Flag);
-    }
-    flags
-}
-
 /// The settings that have the same value in all combinations, which are the only ones that a report
 /// lists. `basis` has the largest of the swept sizes.
 pub(crate) fn fixed_settings(
     basis: &Basis,
     sweep: &Sweep,
 ) -> Result<Vec<&'static str>, CommandError> {
-    let is_swept = |name| sweep.axes().any(|axis| axis.setting.name() == name);
     // Some defaults follow a swept setting. For example, a short lease interval also shortens the
     // detection and the election.
-    let has_short_leases = is_swept("lease-interval")
-        && sweep.rows.values.first() < Some(&sweep::Value::Time(SHORT_LEASE));
+    let has_short_leases = sweep.varies("lease-interval")
+        && sweep.rows.values.first() < Some(&Value::Time(SHORT_LEASE));
     let mut fixed = SIMULATED.to_vec();
     fixed.retain(|name| match *name {
-        "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
+        "tick" | "takeover" => !sweep.varies("lease-interval") && !sweep.varies("max-skew"),
         "detection" | "election" if has_short_leases => false,
-        "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
-        name => !is_swept(name),
+        "clock-skew" if basis.settings.is_assumed(name) => !sweep.varies("max-skew"),
+        name => !sweep.varies(name),
     });
     // Other defaults follow the number of nodes, such as the number of replicas.
     if let Some(axis) = sweep.axes().find(|axis| axis.setting == Setting::Nodes)
@@ -93,10 +78,10 @@ pub(crate) const fn noun(setting: Setting) -> &'static str {
 }
 
 /// A swept value in a table or a label: `2.9s` or `1,000`.
-pub(crate) fn value_text(value: sweep::Value) -> String {
+pub(crate) fn value_text(value: Value) -> String {
     match value {
-        sweep::Value::Time(time) => short_time(time),
-        sweep::Value::Count(number) => count(number),
+        Value::Time(time) => short_time(time),
+        Value::Count(number) => count(number),
     }
 }
 

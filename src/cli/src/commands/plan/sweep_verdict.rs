@@ -12,7 +12,7 @@ use crate::commands::plan::problems;
 use crate::commands::plan::sweep::{noun, value_text};
 use crate::commands::plan::verdict::{
     Severity, Statement, Statements, describe_limit, has_broken, renewed_in_time, rounded,
-    severity_of, stored_in_next_day,
+    stored_in_next_day,
 };
 use crate::output::{bytes, counted};
 
@@ -71,7 +71,7 @@ fn exceeded_limits(sweep: &Sweep, cells: &[Cell]) -> Vec<Statement> {
     ] {
         let crossing = |cell: &Cell| {
             cell.exceeded_limit
-                .filter(|crossing| severity_of(crossing) == severity)
+                .filter(|crossing| crossing.is_already_exceeded() == (severity == Severity::Broken))
         };
         if let Some(first) = cells.iter().find_map(crossing) {
             let text = format!(
@@ -93,22 +93,13 @@ fn describe_cases(sweep: &Sweep, cells: &[Cell], is_selected: &dyn Fn(&Cell) -> 
         .filter(|cell| cell.verdict.is_some())
         .partition(|cell| is_selected(cell));
     let number = counted(selected.len() as u64, "case");
-    if others.is_empty() {
-        return number;
-    }
-    for axis in sweep.axes() {
-        let occurs_in = |cells: &[&Cell], value: Value| {
-            let mut points = cells.iter().map(|cell| &cell.point);
-            points.any(|point| point.contains(&(axis.setting, value)))
-        };
-        let mut values = axis.values.clone();
-        values.retain(|value| occurs_in(&selected, *value));
-        if !values.iter().any(|value| occurs_in(&others, *value)) {
+    match sweep.separate(&selected, &others) {
+        Some((axis, values)) if !others.is_empty() => {
             let values = describe_values(&values, &axis.values);
-            return format!("{number} ({} = {values})", axis.setting.name());
+            format!("{number} ({} = {values})", axis.setting.name())
         }
+        _ => number,
     }
-    number
 }
 
 /// Some of the values of an axis: `1 or 2`, or `1 to 5` for more neighbours.
@@ -204,11 +195,7 @@ fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
     let scope = sweep.columns.as_ref().map_or(String::new(), |axis| {
         format!(" at every {} that was tried", noun(axis.setting))
     });
-    let shortest = |is_good: fn(&Cell) -> bool| {
-        let mut rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
-        let (interval, _) = rows.find(|(_, row)| row.iter().all(is_good))?;
-        Some(*interval)
-    };
+    let shortest = |is_good| sweep.first_good_row(cells, is_good);
     let suitable = shortest(Cell::is_suitable);
     let condition = if suitable == shortest(|cell| cell.verdict == Some(Verdict::Safe)) {
         ""

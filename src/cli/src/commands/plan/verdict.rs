@@ -301,7 +301,7 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     let mut longest = report
         .failures
         .first()
-        .map_or(Duration::ZERO, longest_outage);
+        .map_or(Duration::ZERO, FailureCost::longest_outage);
     let mut longest_event = None;
     for (name, cost) in report.named_failures().skip(1) {
         let event = match &cost.failure {
@@ -324,9 +324,9 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
             }
         };
         if let Some(statement) = endless_outage(&event, cost) {
-            endless.push((lost_partitions(cost), statement));
-        } else if longest_outage(cost) > longest {
-            longest = longest_outage(cost);
+            endless.push((cost.lost_partitions(), statement));
+        } else if cost.longest_outage() > longest {
+            longest = cost.longest_outage();
             longest_event = Some(event);
         }
     }
@@ -349,22 +349,9 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     statements
 }
 
-/// The longest outage that ends, whether or not its partition can fail over.
-fn longest_outage(cost: &FailureCost) -> Duration {
-    let stranded = cost
-        .without_failover
-        .map_or(Duration::ZERO, |range| range.worst.unserved);
-    cost.outage.worst.unserved.max(stranded)
-}
-
-/// The number of partitions that are not served again.
-fn lost_partitions(cost: &FailureCost) -> usize {
-    cost.outage.worst.lost + cost.without_failover.map_or(0, |range| range.worst.lost)
-}
-
 /// A statement if the outage after `event` has no end, or may have none.
 fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
-    let lost = lost_partitions(cost);
+    let lost = cost.lost_partitions();
     if lost > 0 {
         Some(format!(
             "If {event}, the cluster does NOT recover by itself: {} will not be served until a \
@@ -461,18 +448,14 @@ fn limits(report: &Report<'_>) -> Vec<Statement> {
             .iter()
             .filter(|crossing| crossing.is_within_forecast())
             .map(|crossing| {
-                Statement::new(severity_of(crossing), describe_crossing(report, crossing))
+                let text = describe_crossing(report, crossing);
+                if crossing.is_already_exceeded() {
+                    Statement::broken(text)
+                } else {
+                    Statement::risk(text)
+                }
             })
             .collect(),
-    }
-}
-
-/// How bad it is that a size limit is exceeded: `Broken` if it is exceeded already, and `AtRisk` if
-/// that happens later.
-pub(super) fn severity_of(crossing: &Crossing) -> Severity {
-    match (crossing.tables, crossing.after_days) {
-        (None, None | Some(0.0)) => Severity::Broken,
-        _ => Severity::AtRisk,
     }
 }
 
