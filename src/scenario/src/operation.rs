@@ -222,6 +222,13 @@ impl Operation {
         self.percent.unwrap_or(if is_scale { 200 } else { 20 })
     }
 
+    /// Whether it steps a clock by more than `bound`, which is the largest error that a simulated
+    /// clock may have.
+    pub fn steps_clock_beyond(&self, bound: Duration) -> bool {
+        self.action == Action::StepClock
+            && self.step.is_some_and(|step| step.unsigned_abs() > bound)
+    }
+
     /// Checks that the settings are valid, that the action takes them, and that it can act on the
     /// processes.
     pub fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {

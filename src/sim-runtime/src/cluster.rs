@@ -48,7 +48,6 @@ use rand::rngs::ChaCha8Rng;
 use serde_json::json;
 use tracing::debug;
 
-use crate::operation::steps_clock_beyond;
 use crate::outage_writer::OutageWriter;
 
 /// A size record names at most this many operations, so that it stays small.
@@ -169,7 +168,7 @@ impl SimulatedCluster {
         let operation: Box<Operation> = serde_json::from_value(request.fields.into())
             .map_err(|error| InvalidOperation::from(error).to_string())?;
         let bound = self.cluster.scenario().clock_bound();
-        if steps_clock_beyond(&operation, bound) {
+        if operation.steps_clock_beyond(bound) {
             return Err(format!(
                 "clocks stay within {} ms: for a larger step, use `wrong-clock`, or set `clock-bound` in a scenario",
                 bound.millis()

@@ -14,4 +14,4 @@ mod operation;
 mod outage_writer;
 
 pub use crate::cluster::{SimulatedCluster, process_settings};
-pub use crate::operation::{parse_operation, steps_clock_beyond};
+pub use crate::operation::parse_operation;

@@ -1,11 +1,9 @@
 //! Parses the body of `POST /v1/operations`, which has the format of an operation in a scenario
 //! file. The daemon does not know that format, so it is given [`parse_operation`] as a function.
 
-use std::time::Duration;
-
 use leasehold_daemon::commands::{InvalidOperation, OperationRequest};
 use leasehold_metadata::catalog::command::{AdminCommand, RecordChange};
-use leasehold_scenario::{Action, Operation};
+use leasehold_scenario::Operation;
 use serde_json::{Map, Value};
 
 /// Validates the body of `POST /v1/operations`: an operation without `at`.
@@ -31,13 +29,4 @@ pub fn parse_operation(
         command,
         fields,
     })
-}
-
-/// Whether an operation steps a clock by more than `bound`, which is the largest error that a
-/// simulated clock may have.
-pub fn steps_clock_beyond(operation: &Operation, bound: Duration) -> bool {
-    operation.action == Action::StepClock
-        && operation
-            .step
-            .is_some_and(|step| step.unsigned_abs() > bound)
 }

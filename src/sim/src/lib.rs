@@ -22,6 +22,7 @@
 //! | [`transcript`] | prints the events |
 //! | [`campaign`] | runs many seeds on several threads |
 //! | [`expectations`] | compares measured values with the scenario's limits |
+//! | [`verdict`] | decides whether runs without a violation pass, and what they leave unchecked |
 //! | [`shrink`] | shortens the schedule of a failed run |
 //! | [`assumptions`] | finds the assumptions of the safety argument that a run breaks |
 //! | [`explanation`] | collects the faults and the timeline of a failed run |
@@ -46,6 +47,7 @@ pub mod seed_chart;
 pub mod shrink;
 mod simulation;
 pub mod transcript;
+pub mod verdict;
 pub mod worst_moments;
 
 pub use crate::observer::Observer;

@@ -9,7 +9,6 @@ use clap_mangen::Man;
 use leasehold_format::model::ids::shorten;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{FileError, Scenario, SettingsFile, Source, did_you_mean};
-use leasehold_sim_runtime::steps_clock_beyond;
 use leasehold_stores::files::NewDirectories;
 use serde_json::{Value, json};
 
@@ -169,7 +168,7 @@ pub(crate) fn warn_of_limited_steps(scenario: &Scenario) {
     if scenario
         .operations
         .iter()
-        .any(|operation| steps_clock_beyond(operation, bound))
+        .any(|operation| operation.steps_clock_beyond(bound))
     {
         output::warn(format!(
             "clocks stay within {} ms: for a larger step, set `clock-bound` in a scenario",

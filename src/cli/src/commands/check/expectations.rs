@@ -56,12 +56,6 @@ pub(crate) fn describe_worst_seeds(
     text
 }
 
-/// The first expectation that has failed, or else the first one that the runs have left open.
-pub(crate) fn first_unmet(results: &[ExpectationResult]) -> Option<&ExpectationResult> {
-    let failed = results.iter().find(|result| result.is_failed());
-    failed.or_else(|| results.iter().find(|result| !result.is_met))
-}
-
 /// The measured value and the limit of an expectation, as a sentence without a full stop.
 pub(crate) fn describe(result: &ExpectationResult) -> String {
     let conjunction = if result.is_failed() { "but" } else { "and" };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::{Limit, Measure};
 use leasehold_sim::expectations::ExpectationResult;
+use leasehold_sim::verdict::Verdict;
 use leasehold_sim::worst_moments::Moment;
 use serde_json::{Value, json};
 
@@ -21,8 +22,8 @@ pub(crate) struct Failure<'a> {
 
 impl<'a> Failure<'a> {
     /// `None` if all expectations are met, or if no single moment is to blame.
-    pub(crate) fn of(results: &'a [ExpectationResult]) -> Option<Self> {
-        let result = expectations::first_unmet(results).filter(|result| result.is_failed())?;
+    pub(crate) fn of(verdict: &'a Verdict) -> Option<Self> {
+        let result = verdict.first_unmet().filter(|result| result.is_failed())?;
         Some(Self {
             result,
             moment: result.worst_moment?,

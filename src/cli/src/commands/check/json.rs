@@ -12,6 +12,7 @@ use crate::build_info;
 use crate::commands::check::metrics::{distributions, fault_counts, p99, usual_counts};
 use crate::commands::check::report::{CampaignInfo, ViolationReport};
 use crate::commands::check::text::{exemptions, omissions};
+use crate::commands::check::verdict;
 
 pub(crate) fn to_json(
     info: &CampaignInfo<'_>,
@@ -59,7 +60,7 @@ pub(crate) fn to_json(
         "recorded_outages": (summary.seeds == 1).then_some(&summary.measures.recorded_outages),
         "outage_score": score_to_json(&summary.measures.outage_score),
         "expectations": info.verdict.expectations,
-        "unchecked": info.verdict.unchecked,
+        "unchecked": verdict::describe_unchecked(&info.verdict),
         "passed": found.is_none() && !info.is_interrupted && info.verdict.has_passed(),
         "violation": found.map(|found| report_to_json(info, found)),
     })

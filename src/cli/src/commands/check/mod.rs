@@ -26,6 +26,7 @@ use std::time::Duration;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{Operation, Scenario, Source, keys};
 use leasehold_sim::campaign::{Campaign, CampaignSummary, run_duration, set_run_duration};
+use leasehold_sim::verdict::{Demands, Verdict, has_random_faults, store_majority};
 
 use crate::args::operations::{EARLIER_OR_LONGER, warn_of_operations_before_their_node};
 use crate::args::shell::quoted;
@@ -35,7 +36,6 @@ use crate::commands::check::progress::{Interrupt, Progress};
 use crate::commands::check::replay::{explain, print_transcript, save_scenario};
 use crate::commands::check::report::{CampaignInfo, ViolationReport};
 use crate::commands::check::stores::SimulatedStore;
-use crate::commands::check::verdict::{Demands, Verdict, has_random_faults, store_majority};
 use crate::commands::scenarios;
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{self, CommandError, file, print_message, warn};
@@ -182,7 +182,7 @@ impl Check {
             .map(|result| self.investigate(scenario, result, &interrupt.is_set))
             .collect();
         let printed = self.print(basis, &info, &summary, &violations);
-        let unmet = expectations::first_unmet(&info.verdict.expectations);
+        let unmet = info.verdict.first_unmet();
         let seed = violations
             .first()
             .map(|report| report.result.seed)
@@ -348,7 +348,7 @@ fn exit_result(
 ) -> Result<(), CommandError> {
     match (violations, interrupt.signal()) {
         ([], Some(signal)) => Err(CommandError::Stopped(signal)),
-        ([], None) => info.verdict.to_result(),
+        ([], None) => verdict::to_result(&info.verdict),
         ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(
             &only.result,
         ))),

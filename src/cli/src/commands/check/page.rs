@@ -15,10 +15,10 @@ use leasehold_sim::transcript::Filter;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
-use crate::commands::check::expectations;
 use crate::commands::check::failure::Failure;
 use crate::commands::check::report::{self, CampaignInfo, ViolationReport};
 use crate::commands::check::text::{findings, violation_title};
+use crate::commands::check::{expectations, verdict};
 use crate::output::page::{Page, escape};
 use crate::output::{count, counted};
 
@@ -51,7 +51,7 @@ impl SeedPage<'_> {
             None if self.info.verdict.has_failed_expectation() => {
                 format!("{run}: an expectation is not met")
             }
-            None => match self.info.verdict.reservation() {
+            None => match verdict::reservation(&self.info.verdict) {
                 Some(reservation) => format!("{run}: no violation, but {reservation}"),
                 None => format!("{run}: no violation"),
             },
@@ -167,8 +167,8 @@ impl SeedPage<'_> {
             for result in results.iter().filter(|result| result.is_failed()) {
                 add("bad", "Not met", &self.describe_expectation(result));
             }
-            for text in &self.info.verdict.unchecked {
-                add("bad", "Not checked", text);
+            for text in verdict::describe_unchecked(&self.info.verdict) {
+                add("bad", "Not checked", &text);
             }
             for result in results.iter().filter(|result| !result.is_failed()) {
                 let term = if result.is_met { "Met" } else { "Not shown" };

@@ -14,7 +14,6 @@ use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::{Filter, Transcript};
 
 use crate::commands::check::args::Check;
-use crate::commands::check::expectations;
 use crate::commands::check::failure::Failure;
 use crate::commands::check::page::SeedPage;
 use crate::commands::check::progress::Interrupt;
@@ -86,12 +85,14 @@ impl Check {
             return Ok(());
         };
         let report = violations.first();
-        let failure = Failure::of(&info.verdict.expectations);
+        let failure = Failure::of(&info.verdict);
         let drawn = basis.scenario.for_seed(seed);
         let mut filter = self.filter(&drawn)?;
         let affected = match report {
             Some(report) => report.violation().and_then(|violation| violation.group),
-            None => expectations::first_unmet(&info.verdict.expectations)
+            None => info
+                .verdict
+                .first_unmet()
                 .and_then(|result| result.worst_moment?.group)
                 .or(summary.measures.worst_moments.most_affected_group()),
         };

@@ -14,8 +14,7 @@ use leasehold_sim::campaign::RunResult;
 use leasehold_sim::check::Violation;
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::shrink::ShrinkResult;
-
-use crate::commands::check::verdict::Verdict;
+use leasehold_sim::verdict::Verdict;
 
 /// What the report of `check` needs besides the results of the runs: the simulated cluster, the
 /// command line, and the real time that the runs took.

@@ -15,7 +15,7 @@ use leasehold_sim::explanation::TimelineEntry;
 
 use crate::args::shell::wrapped_command;
 use crate::commands::check::report::{CampaignInfo, ViolationReport, describe_failed_seed};
-use crate::commands::check::{expectations, metrics, outages};
+use crate::commands::check::{expectations, metrics, outages, verdict};
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{
     Table, count, counted, decimal, misread_warning, paragraph, short_duration, wrapped_list,
@@ -163,9 +163,7 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     let reservation = if info.is_interrupted {
         " before the check was interrupted".to_owned()
     } else {
-        info.verdict
-            .reservation()
-            .map_or(String::new(), |text| format!(", but {text}"))
+        verdict::reservation(&info.verdict).map_or(String::new(), |text| format!(", but {text}"))
     };
     let seeds = counted(summary.seeds, "seed");
     match info.scenario {
@@ -249,7 +247,13 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis:
 /// The result, the outages, and everything that limits what the result means.
 fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&describe_result(info, summary));
-    text.push_str(&info.verdict.describe_unchecked());
+    for unchecked in verdict::describe_unchecked(&info.verdict) {
+        let _ = writeln!(
+            text,
+            "{}",
+            wrapped_text(&format!("NOT CHECKED: {unchecked}"))
+        );
+    }
     text.extend(
         findings(info, summary)
             .into_iter()
