@@ -354,7 +354,7 @@ fn page_names_all_seeds_with_a_violation() {
     assert!(report.contains("seed 2 violates"), "{report}");
     assert!(
         read_page(folder.path())
-            .contains("Also found</dt><dd class='sentence bad'>seed 2 violates")
+            .contains(r#"Also found</dt><dd class="sentence bad">seed 2 violates"#)
     );
 }
 

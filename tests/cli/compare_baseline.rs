@@ -204,11 +204,11 @@ fn page_begins_with_the_verdict_and_then_has_both_runs() {
         let report = json_of(path, code, &format!("{COMPARE} {flags}"));
         assert_eq!(report["gate"]["outcome"], outcome);
         let page = fs::read_to_string(path.join("page.html")).unwrap();
-        let (verdict, rest) = page.split_once("<section id='baseline'>").unwrap();
-        assert!(verdict.contains(&format!("</h1>\n<div id='gate' class='{outcome}'>")));
+        let (verdict, rest) = page.split_once(r#"<section id="baseline">"#).unwrap();
+        assert!(verdict.contains(&format!(r#"</h1><div id="gate" class="{outcome}">"#)));
         for list in ["growths", "doubts"] {
             for reason in report["gate"][list].as_array().unwrap() {
-                assert!(verdict.contains(&reason.as_str().unwrap().replace('<', "&lt;")));
+                assert!(verdict.contains(&reason.as_str().unwrap().replace("<b>", "&lt;b&gt;")));
             }
         }
         assert!(rest.contains("<th>baseline</th><th>now</th>") && rest.contains("LARGER"));

@@ -216,7 +216,7 @@ fn name_of_a_file_is_escaped_and_the_file_is_not_replaced() {
     let csv = stdout_of(path, 0, &format!("compare {name} --csv --html page.html"));
     assert_eq!(csv.matches(",\"./=<b>,\"\"&\",\n").count(), 5, "{csv}");
     let page = fs::read_to_string(path.join("page.html")).unwrap();
-    assert!(page.contains("=&lt;b>,\"&amp;") && !page.contains("<b>"));
+    assert!(page.contains("=&lt;b&gt;,&quot;&amp;") && !page.contains("<b>"));
     stdout_of(path, 1, "compare missing --html other.html");
     assert!(!path.join("other.html").exists());
 }

@@ -29,12 +29,12 @@ fn assert_page_shows(flags: &str, problem: &str) {
     assert!(problems.contains(&json!(problem)), "{flags}: {problems:?}");
 
     let page = read_page(folder.path());
-    let (_, rest) = page.split_once("id='verdict' class='failed'").unwrap();
+    let (_, rest) = page.split_once(r#"id="verdict" class="failed""#).unwrap();
     let (banner, rest) = rest.split_once("</div>").unwrap();
     for text in report["problems"].as_array().unwrap() {
         assert!(banner.contains(text.as_str().unwrap()), "{text}\n{banner}");
     }
-    let classes: Vec<_> = rest.split("<td class='").skip(1).collect();
+    let classes: Vec<_> = rest.split(r#"<td class=""#).skip(1).collect();
     assert_eq!(classes.len(), cells.len());
     for (cell, class) in cells.iter().zip(classes) {
         let is_good = ["safe", "sensible", "tight"]

@@ -100,7 +100,7 @@ fn sweep_and_its_page_begin_with_the_exceeded_limit() {
     assert!(report.starts_with(START), "{report}");
     assert!(!report.contains("Leases are renewed"), "{report}");
     let page = fs::read_to_string(folder.path().join("page.html")).unwrap();
-    assert!(page.contains(&format!("class='failed'>\n<strong>{START}")));
+    assert!(page.contains(&format!(r#"class="failed"><strong>{START}"#)));
 }
 
 #[test]

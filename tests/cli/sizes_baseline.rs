@@ -370,11 +370,11 @@ fn page_begins_with_the_verdict_whatever_it_is() {
     ] {
         let page = page_of(&format!("--data {data} --fail-above 5%"), code);
         let parts = [
-            &format!("id='gate' class='{class}'"),
-            "id='totals'",
-            "id='intervals'",
+            &format!(r#"id="gate" class="{class}""#),
+            r#"id="totals""#,
+            r#"id="intervals""#,
         ];
         assert!(parts.map(|part| page.find(part).unwrap()).is_sorted());
     }
-    assert!(!page_of("--data grown", 0).contains("id='gate'"));
+    assert!(!page_of("--data grown", 0).contains(r#"id="gate""#));
 }

@@ -213,7 +213,7 @@ fn page_keeps_names_as_text_and_replaces_no_file() {
     let folder = folder();
     write_page(&folder);
     let page = fs::read_to_string(folder.path().join("sizes.html")).unwrap();
-    assert!(page.contains("because &lt;b>x was down") && !page.contains("<b>"));
+    assert!(page.contains("because &lt;b&gt;x was down") && !page.contains("<b>"));
     let error = stderr_of(&folder, 1, "sizes --data d --html sizes.html");
     assert!(error.contains("--force"), "{error}");
 }

@@ -16,7 +16,8 @@ pub fn in_one_line(text: &str) -> String {
 /// The source of `page.html` in one line, with its texts unescaped.
 pub fn read_page(folder: &Path) -> String {
     let page = fs::read_to_string(folder.join("page.html")).unwrap();
-    in_one_line(&page.replace("&lt;", "<").replace("&amp;", "&"))
+    let page = page.replace("&lt;", "<").replace("&gt;", ">");
+    in_one_line(&page.replace("&quot;", "\"").replace("&amp;", "&"))
 }
 
 /// Asserts that `page.html` has each sentence of `text`.

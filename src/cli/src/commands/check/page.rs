@@ -1,6 +1,5 @@
 //! The page of `check --html`: one seed on a time axis. `page.js` draws the chart.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,14 +11,16 @@ use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
+use maud::{Markup, PreEscaped, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::json;
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::commands::check::failure::Failure;
 use crate::commands::check::report::{self, CampaignInfo, ViolationReport};
 use crate::commands::check::text::{findings, violation_title};
 use crate::commands::check::{expectations, verdict};
-use crate::output::page::{Page, escape};
+use crate::output::page::{Page, section};
 use crate::output::{count, counted};
 
 /// The run that a page shows.
@@ -36,6 +37,19 @@ pub(crate) struct SeedPage<'a> {
     pub summary: &'a CampaignSummary,
     /// The assumptions of the simulation that are not settings.
     pub notes: Vec<String>,
+}
+
+/// What `page.js` reads. Times are in microseconds.
+#[derive(Serialize)]
+struct ChartData<'a> {
+    chart: &'a SeedChart,
+    group: Option<String>,
+    from: u64,
+    until: Option<u64>,
+    is_violated: bool,
+    failure: Option<Value>,
+    lease_interval: u64,
+    max_skew: u64,
 }
 
 impl SeedPage<'_> {
@@ -56,39 +70,45 @@ impl SeedPage<'_> {
                 None => format!("{run}: no violation"),
             },
         };
-        let data = json!({
-            "chart": self.chart,
-            "group": self.filter.group.map(|group| group.to_string()),
-            "from": self.filter.from.micros(),
-            "until": self.filter.until.map(Duration::micros),
-            "is_violated": violation.is_some(),
-            "failure": self.failure.map(Failure::to_json),
-            "lease_interval": self.scenario.timings.lease_interval.micros(),
-            "max_skew": self.scenario.timings.max_skew.micros(),
-        });
-        #[expect(clippy::expect_used, reason = "the files are part of the program")]
-        let library = |name| dashboard::content_of(name).expect("the dashboard has the file");
-        let sections = format!(
-            include_str!("page.html"),
-            verdict = self.verdict(),
-            omissions = self.omissions(),
-            scenario = self.scenario_section(),
-            // The JSON is placed in a `<script>` element, which a name that contains `</script>`
-            // would otherwise end.
-            data = data.to_string().replace('<', "\\u003c"),
-            licence = library("uPlot.LICENSE"),
-            library = library("uPlot.iife.min.js"),
-            script = include_str!("page.js"),
-        );
         let page = Page {
             title: &title,
             banner: None,
             warnings: &[],
             lines: &[],
-            style: &[library("uPlot.min.css"), include_str!("page.css")].join("\n"),
-            sections: &sections,
+            styles: &[library("uPlot.min.css"), include_str!("page.css")],
+            sections: &[
+                self.verdict(),
+                chart_and_events(&self.omissions()),
+                self.scenario_section().unwrap_or_default(),
+                self.scripts(violation.is_some()),
+            ],
         };
         page.to_html()
+    }
+
+    fn scripts(&self, is_violated: bool) -> Markup {
+        let data = ChartData {
+            chart: self.chart,
+            group: self.filter.group.map(|group| group.to_string()),
+            from: self.filter.from.micros(),
+            until: self.filter.until.map(Duration::micros),
+            is_violated,
+            failure: self.failure.map(Failure::to_json),
+            lease_interval: self.scenario.timings.lease_interval.micros(),
+            max_skew: self.scenario.timings.max_skew.micros(),
+        };
+        #[expect(clippy::expect_used, reason = "the data has only texts and numbers")]
+        let json = serde_json::to_string(&data).expect("JSON can hold the data");
+        html! {
+            // A browser does not decode the escapes of HTML in a script. The escape of JSON keeps a
+            // name that contains `</script>` from ending the element.
+            script id="data" type="application/json" { (PreEscaped(json.replace('<', "\\u003c"))) }
+            script {
+                "/* " (PreEscaped(library("uPlot.LICENSE"))) " */\n"
+                (PreEscaped(library("uPlot.iife.min.js")))
+            }
+            script type="module" { (PreEscaped(include_str!("page.js"))) }
+        }
     }
 
     fn describe_run(&self) -> String {
@@ -113,30 +133,20 @@ impl SeedPage<'_> {
         )
     }
 
-    /// The HTML of the list at the top of the page: what was violated or not met, if anything, and
-    /// then the run and the command that replays it.
-    fn verdict(&self) -> String {
-        let mut items = String::new();
+    /// The list at the top of the page: what was violated or not met, if anything, and then the run
+    /// and the command that replays it.
+    fn verdict(&self) -> Markup {
+        let mut items = Vec::new();
         let mut add = |class: &str, term: &str, text: &str| {
-            let _ = writeln!(
-                items,
-                "<dt>{term}</dt><dd class='{class}'>{}</dd>",
-                escape(text)
-            );
+            items.push(html! { dt { (term) } dd class=(class) { (text) } });
         };
         if let Some(report) = self.report()
             && let Some(violation) = report.violation()
         {
-            add(
-                "strong",
-                "What happened",
-                &format!("{}, but {}.", violation.first, violation.second),
-            );
-            add(
-                "sentence",
-                "Rule",
-                &format!("{}.", violation.invariant.rule()),
-            );
+            let facts = format!("{}, but {}.", violation.first, violation.second);
+            add("strong", "What happened", &facts);
+            let rule = violation.invariant.rule();
+            add("sentence", "Rule", &format!("{rule}."));
             let broken = report.explanation.broken_assumptions();
             if broken.is_empty() {
                 add(
@@ -145,22 +155,16 @@ impl SeedPage<'_> {
                     "The run breaks none of the protocol's assumptions about clocks or restores.",
                 );
             } else {
-                add(
-                    "sentence bad",
-                    "Broken assumption",
-                    &format!("{}.", broken.join("; ")),
-                );
+                let text = broken.join("; ");
+                add("sentence bad", "Broken assumption", &format!("{text}."));
             }
             for other in self.violations.iter().skip(1) {
                 let text = report::describe_failed_seed(&other.result);
                 add("sentence bad", "Also found", &format!("{text}."));
             }
             if let Some(Err(why)) = &report.scenario_file {
-                add(
-                    "bad",
-                    "Warning",
-                    &format!("The schedule can't be written: {why}"),
-                );
+                let text = format!("The schedule can't be written: {why}");
+                add("bad", "Warning", &text);
             }
         } else {
             let results = &self.info.verdict.expectations;
@@ -194,7 +198,7 @@ impl SeedPage<'_> {
             None => self.info.replay_command(self.scenario.seed),
         };
         add("command", "Replay", &command);
-        items
+        html! { dl id="verdict" { @for item in items { (item) } } }
     }
 
     /// The value and the limit of an expectation. With several seeds, the value need not be that of
@@ -211,66 +215,130 @@ impl SeedPage<'_> {
     }
 
     /// The section with the scenario that replays the violation, so that a reader needs no other
-    /// file. Empty without a violation.
-    fn scenario_section(&self) -> String {
-        let Some(report) = self.report() else {
-            return String::new();
+    /// file. `None` without a violation.
+    fn scenario_section(&self) -> Option<Markup> {
+        let report = self.report()?;
+        let file = match &report.scenario_file {
+            Some(Ok(file)) => file.clone(),
+            _ => PathBuf::from(report::violation_file_stem(&report.result) + ".toml"),
         };
+        let name = file.display();
         let body = match report::violation_scenario(self.scenario, &report.result) {
-            Ok(text) => {
-                // The name is safe in an attribute, because it consists of an invariant and
-                // numbers.
-                let file = match &report.scenario_file {
-                    Some(Ok(file)) => file.clone(),
-                    _ => PathBuf::from(report::violation_file_stem(&report.result) + ".toml"),
-                };
-                format!(
-                    "<p>To replay the violation, save this scenario as \
-                     <a download='{name}' href='data:text/plain;charset=utf-8,{encoded}'>{name}</a>, \
-                     and run <code class='command'>{command}</code></p>\n\
-                     <pre id='scenario'>{text}</pre>",
-                    name = file.display(),
-                    encoded = utf8_percent_encode(&text, NON_ALPHANUMERIC),
-                    command = escape(&self.info.file_command(&file, report.result.seed)),
-                    text = escape(&text),
-                )
-            }
-            Err(why) => format!("<p>The scenario can't be shown: {}</p>", escape(&why)),
+            Ok(text) => html! {
+                @let encoded = utf8_percent_encode(&text, NON_ALPHANUMERIC);
+                p {
+                    "To replay the violation, save this scenario as "
+                    a download=(name) href={ "data:text/plain;charset=utf-8," (encoded) } { (name) }
+                    ", and run "
+                    code class="command" { (self.info.file_command(&file, report.result.seed)) }
+                }
+                pre id="scenario" { (text) }
+            },
+            Err(why) => html! { p { "The scenario can't be shown: " (why) } },
         };
-        format!("<section>\n<h2>Scenario</h2>\n{body}\n</section>\n")
+        Some(section("Scenario", "", body))
     }
 
     /// Says what the chart leaves out. Empty if it is complete.
     fn omissions(&self) -> String {
+        let Self { chart, filter, .. } = self;
         let mut text = String::new();
-        if self.chart.omitted_events > 0 {
-            let _ = write!(
-                text,
+        if chart.omitted_events > 0 {
+            text += &format!(
                 "To keep this page small, it leaves out {} events, starting with those that are far from faults and outages. ",
-                count(self.chart.omitted_events)
+                count(chart.omitted_events)
             );
         }
-        if !self.chart.bars_complete_from.is_zero() {
-            let _ = write!(
-                text,
-                "Bars before {} s are left out. ",
-                self.chart
-                    .bars_complete_from
-                    .next_multiple_of(Duration::from_secs(1))
-                    .as_secs()
-            );
+        if !chart.bars_complete_from.is_zero() {
+            let from = chart
+                .bars_complete_from
+                .next_multiple_of(Duration::from_secs(1));
+            text += &format!("Bars before {} s are left out. ", from.as_secs());
         }
-        if self
-            .filter
-            .until
-            .is_some_and(|until| until < self.chart.end)
-            || !self.filter.from.is_zero()
-        {
-            text.push_str("The page shows only a part of the run. ");
+        if filter.until.is_some_and(|until| until < chart.end) || !filter.from.is_zero() {
+            text += "The page shows only a part of the run. ";
         }
         if !text.is_empty() {
-            text.push_str("To see all details of a part of the run, add --from and --until.");
+            text += "To see all details of a part of the run, add --from and --until.";
         }
         text
+    }
+}
+
+/// A file of the chart library, which the page shares with the dashboard.
+#[expect(clippy::expect_used, reason = "the files are part of the program")]
+fn library(name: &str) -> &'static str {
+    dashboard::content_of(name).expect("the dashboard has the file")
+}
+
+/// The two sections that `page.js` fills.
+fn chart_and_events(omissions: &str) -> Markup {
+    html! {
+        section {
+            div id="toolbar" {
+                button id="zoom-in" aria-label="Zoom in" { "+" }
+                button id="zoom-out" aria-label="Zoom out" { "−" }
+                button id="earlier" aria-label="Earlier" { "←" }
+                button id="later" aria-label="Later" { "→" }
+                button id="whole" { "Whole run" }
+                button id="focus" {}
+                span id="range" {}
+                span class="hint" { "Drag to zoom. Point at a bar or a dot to read it." }
+            }
+            noscript { "The chart needs JavaScript." }
+            div id="chart" role="img" aria-label="The run on a time axis. Its events are listed below." {}
+            pre id="details" aria-live="polite" {}
+            (legend())
+            p id="omissions" { (omissions) }
+        }
+        section {
+            h2 { "Events" }
+            p { span id="event-count" {} " " span class="hint" { "Click a line to mark it in the chart." } }
+            div id="events" {}
+        }
+    }
+}
+
+fn legend() -> Markup {
+    let colour = |name| html! { i style={ "--fill: var(--" (name) ")" } {} };
+    html! {
+        ul id="legend" {
+            li {
+                (colour("guard")) "A " b { "guard" } " is a node's permission to serve one request. \
+                Its fencing " b { "token" } " is the time at which the lease started, on the driver's \
+                clock. In “1.000+1 s”, the “+1” is a counter within that millisecond. One bar covers \
+                all guards with the same token."
+            }
+            li {
+                (colour("lease")) "A " b { "stored lease" } " is drawn from its write until its \
+                expiration. The active driver first offers it (outlined), and then stores it as \
+                accepted. The short line after the bar is the maximum clock skew. The next lease must \
+                wait until that line ends, unless the holder has reported that it is done."
+            }
+            li {
+                (colour("outage")) "During an " b { "outage" } ", no node serves the partition. The \
+                line below the bar is the " b { "budget" } ", the longest outage that the checker \
+                allows for these faults. Any time beyond the budget is red."
+            }
+            li {
+                (colour("fault")) "An injected " b { "fault" } " acts on the process. Dots are events. \
+                The axis shows the true time, from which the clocks of the processes may differ."
+            }
+            li {
+                (colour("active")) "The " b { "active" } " driver renews the leases, and a standby must \
+                take over if that driver fails. A replaced driver is shown as active until it detects \
+                the takeover. Each takeover begins a new " b { "term" } ", in which the driver first \
+                waits for any leases that the store may have lost."
+            }
+            li id="violation-legend" {
+                (colour("bad")) "A " b { "violation" } " is a red line, and ends the run. Bars beyond \
+                it show what was already promised or planned."
+            }
+            li id="failure-legend" hidden {
+                (colour("bad")) "A red line marks where an " b { "expectation" } " is not met. For an \
+                outage, the line is the " b { "limit" } " by which it had to end, and the time beyond \
+                the limit is red."
+            }
+        }
     }
 }

@@ -4,9 +4,10 @@ use leasehold_compare::baseline::difference::{Difference, Figure, percent_text};
 use leasehold_compare::baseline::differences::Differences;
 use leasehold_compare::baseline::saved::Baseline;
 use leasehold_metadata::reports::gate::Verdict;
+use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use crate::output::page::{escape, table_row};
+use crate::output::page;
 use crate::output::{Table, count, counted, escape_control, paragraph, rounded_micros};
 
 const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
@@ -87,26 +88,22 @@ pub(super) fn text(differences: &Differences) -> String {
 }
 
 /// The section of a page that has the same as [`text`], apart from the verdict.
-pub(super) fn html(differences: &Differences) -> String {
+pub(super) fn html(differences: &Differences) -> Markup {
     let mut sentences = vec![origin(differences)];
     sentences.extend(notes(differences));
     sentences.extend(differences.describe_obstacles());
-    let mut html = format!(
-        "<section id='baseline'>\n<h2>Changes since the baseline</h2>\n<p>{}</p>\n",
-        escape(&sentences.join(" "))
-    );
-    for batch in &differences.batches {
-        if let Some(point) = batch.point {
-            html += &format!("<h3>{}</h3>\n", point.describe(batch.leases));
+    let header = COLUMNS.map(|column| column.title);
+    let row = |row| page::row(COLUMNS.map(|column| (column.cell)(row)));
+    html! {
+        section id="baseline" {
+            h2 { "Changes since the baseline" }
+            p { (sentences.join(" ")) }
+            @for batch in &differences.batches {
+                @if let Some(point) = batch.point { h3 { (point.describe(batch.leases)) } }
+                (page::table(None, &header, batch.rows.iter().map(row)))
+            }
         }
-        html += "<div class='scroll'><table class='figures'>\n";
-        html += &table_row("th", &COLUMNS.map(|column| column.title));
-        for row in &batch.rows {
-            html += &table_row("td", &COLUMNS.map(|column| (column.cell)(row)));
-        }
-        html += "</table></div>\n";
     }
-    html + "</section>\n"
 }
 
 /// The value of the field `baseline`.

@@ -6,11 +6,13 @@ use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::sweep::Point;
 use leasehold_format::codec::Format;
+use maud::{Markup, Render, html};
 
 use crate::commands::compare::differences;
 use crate::commands::compare::results::{MeasuredBatch, Results};
 use crate::commands::compare::times::page_fault_warning;
-use crate::output::page::{Banner, Page, table_row, x_tick, x_title, y_tick};
+use crate::output::page::chart::{Chart, Position, Tick, circle, line};
+use crate::output::page::{Banner, Page, legend, row, section, table};
 use crate::output::{bytes, rounded_time};
 
 const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
@@ -19,9 +21,9 @@ const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a
 /// The smallest distance between two labels of the horizontal axis, percent of its length.
 const MIN_LABEL_DISTANCE: f64 = 14.0;
 
-/// A chart that compares the formats in one figure, such as the size. It has bars if one batch was
-/// measured, and lines if a flag had a list of values.
-struct Chart {
+/// A figure in which the formats are compared, such as the size. Its chart has bars if one batch
+/// was measured, and lines if a flag had a list of values.
+struct Metric {
     title: &'static str,
     /// The figure of the format with this name. `None` if the format can't store the batch.
     value: fn(&Overview, &str) -> Option<f64>,
@@ -29,18 +31,18 @@ struct Chart {
     label: fn(f64) -> String,
 }
 
-const CHARTS: [Chart; 3] = [
-    Chart {
+const METRICS: [Metric; 3] = [
+    Metric {
         title: "Size of a batch",
         value: size,
         label: bytes,
     },
-    Chart {
+    Metric {
         title: "Time to encode it",
         value: |batch, name| Some(batch.times.get(name)?.encode.median),
         label: rounded_time,
     },
-    Chart {
+    Metric {
         title: "Time to decode it",
         value: |batch, name| Some(batch.times.get(name)?.decode.median),
         label: rounded_time,
@@ -88,37 +90,27 @@ pub(super) fn to_html(
     // A report in text has this warning on standard output, so the page can't take it from standard
     // error like the others.
     let warnings = Vec::from_iter(page_fault_warning(rounds).map(str::to_owned));
-    let mut sections = differences.map(differences::html).unwrap_or_default();
-    for chart in CHARTS {
-        let drawing = match results.batches.as_slice() {
-            [batch] => chart.bars(&batch.overview),
-            batches => chart.lines(batches),
-        };
-        sections += &format!(
-            "<section>\n<h2>{}</h2>\n{drawing}\n</section>\n",
-            chart.title
-        );
-    }
-    let mut rows = table_row("th", &results.table_header());
-    for cells in results.table_rows() {
-        rows += &table_row("td", &cells);
-    }
-    sections += &format!(
-        "<section>\n<h2>All figures</h2>\n<div class='scroll'><table class='figures'>\n{rows}</table></div>\n</section>\n"
-    );
+    let mut sections = Vec::from_iter(differences.map(differences::html));
+    sections.extend(METRICS.map(|metric| match results.batches.as_slice() {
+        [batch] => metric.bars(&batch.overview),
+        batches => metric.lines(batches),
+    }));
+    let rows = results.table_rows().into_iter().map(row);
+    let figures = table(None, &results.table_header(), rows);
+    sections.push(section("All figures", "", figures));
     let verdict = differences.and_then(Differences::verdict);
     let page = Page {
         title: "leasehold compare",
         banner: verdict.as_ref().map(Banner::of_gate),
         warnings: &warnings,
         lines: &lines,
-        style: include_str!("page.css"),
+        styles: &[include_str!("page.css")],
         sections: &sections,
     };
     page.to_html()
 }
 
-impl Chart {
+impl Metric {
     /// The figures of all formats that can store the batch.
     fn values(&self, batch: &Overview) -> Vec<f64> {
         let variants = FormatVariant::COMPARED.into_iter();
@@ -127,29 +119,32 @@ impl Chart {
             .collect()
     }
 
-    fn bars(&self, batch: &Overview) -> String {
+    fn bars(&self, batch: &Overview) -> Markup {
         // Start above 0 to avoid dividing by zero, because a coarse clock can measure every time as
         // 0.
         let longest = self
             .values(batch)
             .into_iter()
             .fold(f64::MIN_POSITIVE, f64::max);
-        let mut rows = String::new();
-        for name in FormatVariant::COMPARED.map(FormatVariant::name) {
-            let cells = match (self.value)(batch, &name) {
-                Some(value) => format!(
-                    "<td>{}</td><td><i style='width: {:.2}%'></i></td>",
-                    (self.label)(value),
-                    100.0 * value / longest
-                ),
-                None => "<td>–</td><td></td>".to_owned(),
-            };
-            rows += &format!("<tr data-format='{name}'><th scope='row'>{name}</th>{cells}</tr>\n");
-        }
-        format!("<table class='bars'>\n{rows}</table>")
+        let bars = html! {
+            table class="bars" {
+                @for name in FormatVariant::COMPARED.map(FormatVariant::name) {
+                    tr {
+                        th scope="row" { (name) }
+                        @if let Some(value) = (self.value)(batch, &name) {
+                            @let width = format!("width: {:.2}%", 100.0 * value / longest);
+                            td { ((self.label)(value)) } td { i class=(name) style=(width) {} }
+                        } @else {
+                            td { "–" } td {}
+                        }
+                    }
+                }
+            }
+        };
+        section(self.title, "", bars)
     }
 
-    fn lines(&self, batches: &[MeasuredBatch]) -> String {
+    fn lines(&self, batches: &[MeasuredBatch]) -> Markup {
         let points: Vec<_> = batches.iter().map(|batch| batch.point).collect();
         let x_axis = LogAxis::of_points(&points);
         let y_axis = LogAxis::around(
@@ -157,52 +152,51 @@ impl Chart {
                 .iter()
                 .flat_map(|batch| self.values(&batch.overview)),
         );
-        let x_name = points.first().map_or("", |point| point.title());
-        let mut svg = x_title(x_name);
-        let mut last_label = f64::MIN;
+        let x_title = points.first().map_or("", |point| point.title());
+        let mut x_ticks: Vec<Tick> = Vec::new();
         for point in points {
             let x = x_axis.percent(point.number() as f64);
-            if x >= last_label + MIN_LABEL_DISTANCE {
-                last_label = x;
-                svg += &x_tick(x, &short_label(point));
+            let previous = x_ticks.last();
+            if previous.is_none_or(|tick| x >= tick.position + MIN_LABEL_DISTANCE) {
+                x_ticks.push(Tick::new(x, short_label(point)));
             }
         }
-        for tick in y_axis.ticks() {
+        let y_ticks = y_axis.ticks().map(|tick| {
             let label = (self.label)(tick).replace(".00 ", " ").replace(".0 ", " ");
-            svg += &y_tick(100.0 - y_axis.percent(tick), &label);
-        }
-        let mut legend = String::new();
-        for variant in FormatVariant::COMPARED {
-            let name = variant.name();
-            svg += &format!("<g data-format='{name}'>\n");
+            Tick::new(100.0 - y_axis.percent(tick), label)
+        });
+        let mut marks = Vec::new();
+        let mut drawn = Vec::new();
+        for name in FormatVariant::COMPARED.map(FormatVariant::name) {
             let mut previous = None;
             for batch in batches {
                 let Some(value) = (self.value)(&batch.overview, &name) else {
                     continue;
                 };
-                let x = x_axis.percent(batch.point.number() as f64);
-                let y = 100.0 - y_axis.percent(value);
-                if let Some((x1, y1)) = previous {
-                    svg +=
-                        &format!("<line x1='{x1:.2}%' y1='{y1:.2}%' x2='{x:.2}%' y2='{y:.2}%'/>");
-                }
-                svg += &format!(
-                    "<circle cx='{x:.2}%' cy='{y:.2}%' r='4'><title>{name}, {}: {}</title></circle>\n",
-                    batch.describe(),
-                    (self.label)(value),
-                );
-                previous = Some((x, y));
+                let position = Position {
+                    x: x_axis.percent(batch.point.number() as f64),
+                    y: 100.0 - y_axis.percent(value),
+                };
+                let tooltip = format!("{name}, {}: {}", batch.describe(), (self.label)(value));
+                marks.extend(previous.map(|previous| line(&name, previous, position)));
+                marks.push(circle(&name, position, 4.0, &tooltip));
+                previous = Some(position);
             }
-            svg += "</g>\n";
             if previous.is_some() {
-                legend += &format!("<li data-format='{name}'><i></i>{name}</li>");
+                drawn.push((name.clone(), name));
             }
         }
-        let title = self.title;
-        format!(
-            "<ul>{legend}</ul>\n\
-             <svg role='img' aria-label='{title}, by {x_name}'>{svg}</svg>"
-        )
+        let chart = Chart {
+            title: self.title,
+            description: Some(&format!("{}, by {x_title}", self.title)),
+            x_title: Some(x_title),
+            x_ticks,
+            y_ticks: y_ticks.collect(),
+            marks,
+            legend: legend(&drawn),
+            ..Chart::default()
+        };
+        chart.render()
     }
 }
 

@@ -4,10 +4,8 @@
 //! A swept setting can change either figure very little or not at all, so the axes fit the values,
 //! and the labels move aside until they cover nothing. Positions are in percent of the chart.
 
-use std::fmt::Write;
-
 use crate::output::page::axis::Axis;
-use crate::output::page::{x_tick, x_title, y_tick};
+use crate::output::page::chart::{self, Chart, Position, Tick};
 
 /// The size of the chart on a phone, in pixels. Labels that don't overlap there don't overlap on a
 /// wider screen either.
@@ -34,20 +32,14 @@ pub(super) struct Dot {
     pub outage: f64,
     pub bytes: f64,
     pub class: String,
-    /// HTML.
     pub tooltip: String,
     /// Whether it is drawn over the other points.
     pub is_on_top: bool,
 }
 
-#[derive(Clone, Copy)]
-struct Position {
-    x: f64,
-    y: f64,
-}
-
-/// Draws series of points, each with its label. `None` if there is no point.
-pub(super) fn to_svg(series: &[(String, Vec<Dot>)]) -> Option<String> {
+/// A chart of series of points, each with its label. It has no title or caption yet. `None` if
+/// there is no point.
+pub(super) fn scatter_plot(series: &[(String, Vec<Dot>)]) -> Option<Chart<'static>> {
     let mut dots: Vec<_> = series.iter().flat_map(|(_, dots)| dots).collect();
     dots.sort_by_key(|dot| dot.is_on_top);
     let x_axis = Axis::around(dots.iter().map(|dot| dot.outage), MAX_X_STEPS)?;
@@ -57,57 +49,45 @@ pub(super) fn to_svg(series: &[(String, Vec<Dot>)]) -> Option<String> {
         y: 100.0 - y_axis.percent(dot.bytes),
     };
 
-    let mut svg = "<svg role='img' aria-label='Bytes per day, plotted against the outage after a node crashes'>".to_owned();
-    for tick in x_axis.ticks() {
-        svg += &x_tick(x_axis.percent(tick), &x_axis.label(tick, 1.0, "s"));
-    }
     let (unit_bytes, unit) = byte_unit(y_axis.to);
-    for tick in y_axis.ticks() {
-        svg += &y_tick(
-            100.0 - y_axis.percent(tick),
-            &y_axis.label(tick, unit_bytes, unit),
-        );
-    }
+    let x_tick = |tick| Tick::new(x_axis.percent(tick), x_axis.label(tick, 1.0, "s"));
+    let y_tick = |tick| {
+        let label = y_axis.label(tick, unit_bytes, unit);
+        Tick::new(100.0 - y_axis.percent(tick), label)
+    };
 
     let mut used: Vec<_> = dots.iter().map(|dot| Area::of_dot(position(dot))).collect();
-    let mut labels = String::new();
+    let mut marks = Vec::new();
+    let mut labels = Vec::new();
     for (label, dots) in series {
         let positions: Vec<_> = dots.iter().map(position).collect();
         for (from, to) in positions.iter().zip(positions.iter().skip(1)) {
-            svg += &line("series", *from, *to);
+            marks.push(chart::line("series", *from, *to));
         }
         let Some(rightmost) = positions.into_iter().max_by(|a, b| a.x.total_cmp(&b.x)) else {
             continue;
         };
-        if let Some(place) = LabelPlace::find(rightmost, label, &used) {
-            used.push(place.area);
-            svg += &line("leader", rightmost, place.anchor);
-            let Position { x, y } = place.anchor;
-            let class = if x < rightmost.x { "row before" } else { "row" };
-            let _ = writeln!(
-                labels,
-                "<text class='{class}' x='{x:.2}%' y='{y:.2}%' dy='4'>{label}</text>"
-            );
+        if let Some(LabelPlace { anchor, area }) = LabelPlace::find(rightmost, label, &used) {
+            used.push(area);
+            marks.push(chart::line("leader", rightmost, anchor));
+            let is_before = anchor.x < rightmost.x;
+            let class = if is_before { "row before" } else { "row" };
+            labels.push(chart::label(class, anchor, label));
         }
     }
     for dot in dots {
-        let Position { x, y } = position(dot);
-        let _ = writeln!(
-            svg,
-            "<circle class='{}' cx='{x:.2}%' cy='{y:.2}%' r='5.5'><title>{}</title></circle>",
-            dot.class, dot.tooltip
-        );
+        marks.push(chart::circle(&dot.class, position(dot), 5.5, &dot.tooltip));
     }
-    svg += &labels;
-    svg += &x_title("outage after a node crashes");
-    Some(svg + "<text class='y-axis' x='-8' y='-16'>per day</text></svg>")
-}
-
-fn line(class: &str, from: Position, to: Position) -> String {
-    format!(
-        "<line class='{class}' x1='{:.2}%' y1='{:.2}%' x2='{:.2}%' y2='{:.2}%'/>\n",
-        from.x, from.y, to.x, to.y
-    )
+    marks.extend(labels);
+    Some(Chart {
+        description: Some("Bytes per day, plotted against the outage after a node crashes"),
+        x_title: Some("outage after a node crashes"),
+        y_title: Some("per day"),
+        x_ticks: x_axis.ticks().map(x_tick).collect(),
+        y_ticks: y_axis.ticks().map(y_tick).collect(),
+        marks,
+        ..Chart::default()
+    })
 }
 
 /// The largest unit that is at most this number of bytes: its size, and its name.

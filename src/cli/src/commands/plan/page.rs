@@ -1,25 +1,25 @@
 //! The page of `plan --sweep --html`: the verdict, a heat map of the margins, a chart of the stored
 //! bytes against the outage, and tables of the settings that are recommended or have a problem. A
-//! *cell* is the forecast for one combination of the swept values. `page.html` is the template of
-//! the sections.
+//! *cell* is the forecast for one combination of the swept values.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 use leasehold_format::model::time::{DurationExt, MICROSECOND, SignedDuration};
 use leasehold_metadata::reports::gate::Outcome;
 use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
+use maud::{Markup, Render, html};
 
-use crate::commands::plan::chart::{self, Dot};
+use crate::commands::plan::chart::{Dot, scatter_plot};
 use crate::commands::plan::problems::{self, describe_lapse_causes};
 use crate::commands::plan::report::{in_seconds, percent};
 use crate::commands::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, value_text};
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict::describe_exceeded;
 use crate::output::bytes;
-use crate::output::page::{Banner, Page, escape, table_row};
+use crate::output::page::chart::Chart;
+use crate::output::page::{self, Banner, Page, join, row, section, table};
 
 /// The colour of a cell or a point. The legend has this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,17 +118,6 @@ impl Rating {
 pub(crate) fn to_html(report: &SweepReport<'_>) -> String {
     let sweep = report.sweep;
     let cells = &report.cells;
-    let sections = format!(
-        include_str!("page.html"),
-        heat_map = heat_map(sweep, cells),
-        legend = legend(sweep, cells),
-        caption = caption(sweep),
-        chart = chart(sweep, cells),
-        outage_note = OUTAGE_NOTE,
-        choices = choices(cells),
-        problems = problem_section(cells),
-        settings = settings_text(report),
-    );
     let (banner, mut lines) = verdict(report);
     lines.push(report.assumptions());
     let page = Page {
@@ -136,8 +125,14 @@ pub(crate) fn to_html(report: &SweepReport<'_>) -> String {
         banner: Some(banner),
         warnings: &[],
         lines: &lines,
-        style: include_str!("page.css"),
-        sections: &sections,
+        styles: &[include_str!("page.css")],
+        sections: &[
+            heat_map(sweep, cells),
+            chart(sweep, cells),
+            choices(cells),
+            problem_section(cells),
+            settings_section(report),
+        ],
     };
     page.to_html()
 }
@@ -168,92 +163,92 @@ fn verdict(report: &SweepReport<'_>) -> (Banner, Vec<String>) {
     (banner, sentences.collect())
 }
 
-/// The items of the legend. It explains only the colours that the heat map has.
-fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
-    let item =
-        |class: &str, text: &str| format!("<li><i class='{class}'></i>{}.</li>\n", escape(text));
-    let mut html = String::new();
+/// The legend explains only the colours that the heat map has.
+fn legend(sweep: &Sweep, cells: &[Cell]) -> Markup {
+    let mut entries = Vec::new();
     for rating in cells.iter().map(Rating::of).collect::<BTreeSet<_>>() {
         for meaning in rating.meanings(sweep, cells) {
-            html += &item(rating.class(), &format!("{}: {meaning}", rating.name()));
+            entries.push((rating.class(), format!("{}: {meaning}.", rating.name())));
         }
     }
     if cells.iter().any(is_recommended_despite_risk) {
-        html += &item("at-risk framed", "Framed: recommended, but at risk");
+        let text = "Framed: recommended, but at risk.";
+        entries.push(("at-risk framed", text.to_owned()));
     }
     if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
         let text = "Striped, or a point with a red ring: a limit is exceeded within a year, so the \
-                    setting is not recommended";
-        html += &item("exceeds", text);
+                    setting is not recommended.";
+        entries.push(("exceeds", text.to_owned()));
     }
-    html
+    page::legend(&entries)
 }
 
-/// The HTML of the cluster's size, its settings, the notes on them, and the source of the figures.
-fn settings_text(report: &SweepReport<'_>) -> String {
+/// The cluster's size, its settings, the notes on them, and the source of the figures.
+fn settings_section(report: &SweepReport<'_>) -> Markup {
     let listed = &report.settings;
-    let values: Vec<_> = listed
-        .settings
-        .iter()
-        .map(|setting| format!("<span>{}</span>", escape(&setting.text())))
-        .collect();
-    let mut lines = vec![
-        escape(&report.describe_cluster()),
-        values.join(" · ") + " (* means assumed)",
-    ];
-    lines.extend(listed.notes.iter().map(|note| escape(note)));
-    lines.push(escape(&report.sources()));
-    lines.join("<br>")
+    let values = listed.settings.iter();
+    let values = values.map(|setting| html! { span { (setting.text()) } });
+    let text = html! {
+        p id="settings" {
+            (report.describe_cluster()) br;
+            (join(values, " · ")) " (* means assumed)" br;
+            @for note in &listed.notes { (note) br; }
+            (report.sources())
+        }
+    };
+    section("Settings", "", text)
 }
 
-fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
-    let mut html = format!("<tr><th rowspan='2'>{}</th>", label(sweep.rows.setting));
-    let name = sweep
-        .columns
-        .as_ref()
-        .map_or("margin".to_owned(), |axis| label(axis.setting));
-    let _ = write!(
-        html,
-        "<th colspan='{}'>{name}</th></tr>\n<tr>",
-        sweep.width()
-    );
-    for value in sweep.columns.iter().flat_map(|axis| &axis.values) {
-        let _ = write!(html, "<th scope='col'>{}</th>", value_text(*value));
-    }
+fn heat_map(sweep: &Sweep, cells: &[Cell]) -> Markup {
+    let columns = sweep.columns.as_ref();
+    let name = columns.map_or("margin".to_owned(), |axis| label(axis.setting));
     let max_margin = cells
         .iter()
         .filter_map(|cell| cell.margin)
         .fold(MICROSECOND.into(), SignedDuration::max);
-    for (value, row) in sweep.rows.values.iter().zip(cells.chunks(sweep.width())) {
-        let _ = write!(
-            html,
-            "</tr>\n<tr><th scope='row'>{}</th>",
-            value_text(*value)
-        );
-        for cell in row {
-            let margin = cell.margin.unwrap_or_default();
-            let mut text = match cell.verdict {
-                None => "–".to_owned(),
-                Some(Verdict::Lapses) => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
-                Some(_) => format!("{:.2}", in_seconds(margin)),
-            };
-            if let Some(problem) = named_problems(cell).next() {
-                let _ = write!(text, "<small>{}</small>", problems::label(problem));
+    let body = html! {
+        div class="scroll" {
+            table id="heat-map" {
+                tr { th rowspan="2" { (label(sweep.rows.setting)) } th colspan=(sweep.width()) { (name) } }
+                tr {
+                    @for value in columns.iter().flat_map(|axis| &axis.values) {
+                        th scope="col" { (value_text(*value)) }
+                    }
+                }
+                @for (value, row) in sweep.rows.values.iter().zip(cells.chunks(sweep.width())) {
+                    tr {
+                        th scope="row" { (value_text(*value)) }
+                        @for cell in row { (heat_map_cell(cell, max_margin)) }
+                    }
+                }
             }
-            let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;
-            let shade = 100.0 * share.sqrt();
-            let _ = write!(
-                html,
-                "<td class='{}' style='--shade:{shade:.0}%' title=\"{}\">{text}</td>",
-                classes(cell),
-                describe(cell)
-            );
         }
-    }
-    html + "</tr>"
+        (legend(sweep, cells))
+    };
+    let caption = "Each cell shows the margin in seconds. This is the time that is left on a lease \
+                   when its renewal is stored, minus the allowed clock skew.";
+    section("Margin of a renewal", caption, body)
 }
 
-/// Says what the labels of the chart are, and what their setting changes.
+/// A safe cell with `max_margin` has the strongest colour.
+fn heat_map_cell(cell: &Cell, max_margin: SignedDuration) -> Markup {
+    let margin = cell.margin.unwrap_or_default();
+    let text = match cell.verdict {
+        None => "–".to_owned(),
+        Some(Verdict::Lapses) => percent(cell.unserved_percent.unwrap_or(0.0)),
+        Some(_) => format!("{:.2}", in_seconds(margin)),
+    };
+    let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;
+    let style = format!("--shade:{:.0}%", 100.0 * share.sqrt());
+    html! {
+        td class=(classes(cell)) style=(style) title=(describe(cell)) {
+            (text)
+            @if let Some(problem) = named_problems(cell).next() { small { (problems::label(problem)) } }
+        }
+    }
+}
+
+/// Says what the points and the labels of the chart are, and what their setting changes.
 fn caption(sweep: &Sweep) -> String {
     let (labels, effect) = match sweep.rows.setting {
         Setting::LeaseInterval => (
@@ -291,11 +286,14 @@ fn caption(sweep: &Sweep) -> String {
             label(axis.setting)
         )
     });
-    format!("The labels are {labels}.{columns} {effect}")
+    format!(
+        "Each point is a combination in which leases are renewed in time, and the cluster recovers \
+         from a crash. The labels are {labels}.{columns} {effect}"
+    )
 }
 
 /// The scatter plot, with a series of points for each row of the heat map.
-fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
+fn chart(sweep: &Sweep, cells: &[Cell]) -> Markup {
     let dot = |cell: &Cell| {
         Some(Dot {
             outage: in_seconds(cell.node_outage?),
@@ -309,59 +307,64 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
     let series: Vec<_> = rows
         .map(|(value, row)| (value_text(*value), row.iter().filter_map(dot).collect()))
         .collect();
-    chart::to_svg(&series).unwrap_or_else(|| {
-        "<p>No combination keeps its leases and serves all partitions after a crash.</p>".to_owned()
-    })
+    let title = "Stored bytes and the length of an outage";
+    let caption = &caption(sweep);
+    let Some(plot) = scatter_plot(&series) else {
+        let text = "No combination keeps its leases and serves all partitions after a crash.";
+        return section(title, caption, html! { p { (text) } });
+    };
+    let chart = Chart {
+        title,
+        caption,
+        ..plot
+    };
+    chart.render()
 }
 
-/// The HTML rows of the table that lists the recommended combinations of settings.
-fn choices(cells: &[Cell]) -> String {
+/// The section that lists the recommended combinations of settings.
+fn choices(cells: &[Cell]) -> Markup {
     let has_risks = cells.iter().any(is_recommended_despite_risk);
-    let row = |cell: &Cell| {
+    let recommended = cells.iter().filter(|cell| cell.is_recommended);
+    let rows = recommended.map(|cell| {
         let mut row = figures(cell);
         if has_risks {
             row.push(describe_problems(cell));
         }
         row
-    };
-    let recommended: Vec<_> = cells
-        .iter()
-        .filter(|cell| cell.is_recommended)
-        .map(row)
-        .collect();
-    if !recommended.is_empty() {
-        return table_rows(recommended);
-    }
-    let reason = if cells.iter().any(|cell| cell.verdict == Some(Verdict::Safe)) {
+    });
+    let body = labelled_table("choices", rows.collect()).unwrap_or_else(|| {
+        let reason = why_none_is_recommended(cells);
+        table(Some("choices"), &[""; 0], [row([reason])])
+    });
+    let caption = format!(
+        "The table shows the outage if the busiest node crashes at the worst moment. {OUTAGE_NOTE}"
+    );
+    section("Recommended settings", &caption, body)
+}
+
+fn why_none_is_recommended(cells: &[Cell]) -> &'static str {
+    let has_short_detection = |cell: &Cell| cell.lapse_cause() == Some(LapseCause::ShortDetection);
+    if cells.iter().any(|cell| cell.verdict == Some(Verdict::Safe)) {
         "Each combination with enough time to spare has a problem."
-    } else if cells
-        .iter()
-        .any(|cell| cell.lapse_cause() == Some(LapseCause::ShortDetection))
-    {
+    } else if cells.iter().any(has_short_detection) {
         "No combination in these ranges can be recommended. Try a longer detection time."
     } else {
         "No combination in these ranges has enough time to spare. Try longer lease intervals."
-    };
-    table_row("td", &[reason])
+    }
 }
 
 /// The section that lists the combinations with [problems](named_problems). Empty if there are
 /// none.
-fn problem_section(cells: &[Cell]) -> String {
+fn problem_section(cells: &[Cell]) -> Markup {
     let rows: Vec<_> = cells
         .iter()
         .filter(|cell| named_problems(cell).next().is_some())
         .map(|cell| settings(cell).chain([describe_problems(cell)]).collect())
         .collect();
-    if rows.is_empty() {
-        return String::new();
-    }
-    format!(
-        "<section>\n<h2>Settings with a problem</h2>\n\
-         <p>Each row begins with its worst problem.</p>\n\
-         <div class='scroll'><table id='problems' class='figures'>\n{}</table></div>\n</section>",
-        table_rows(rows)
-    )
+    let caption = "Each row begins with its worst problem.";
+    labelled_table("problems", rows)
+        .map(|table| section("Settings with a problem", caption, table))
+        .unwrap_or_default()
 }
 
 /// The problems that the page names for a cell, with the worst first. Slow renewals are left out,
@@ -371,18 +374,12 @@ fn named_problems(cell: &Cell) -> impl Iterator<Item = Problem> {
     problems.filter(|problem| *problem != Problem::Lapse(LapseCause::SlowRenewals))
 }
 
-/// The HTML rows of a table. Each row is a list of labels with their values, and the labels of the
-/// first one are the header.
-fn table_rows(rows: Vec<Vec<(String, String)>>) -> String {
-    let mut html = String::new();
-    for row in rows {
-        let (names, values): (Vec<_>, Vec<_>) = row.into_iter().unzip();
-        if html.is_empty() {
-            html += &table_row("th", &names);
-        }
-        html += &table_row("td", &values);
-    }
-    html
+/// A table in which each row is a list of labels with their values. The labels of the first row are
+/// the header. `None` without rows.
+fn labelled_table(id: &str, rows: Vec<Vec<(String, String)>>) -> Option<Markup> {
+    let header: Vec<_> = rows.first()?.iter().map(|(label, _)| label).collect();
+    let values = |cells: &Vec<(String, String)>| row(cells.iter().map(|(_, value)| value));
+    Some(table(Some(id), &header, rows.iter().map(values)))
 }
 
 /// The label and the value of each swept setting.
@@ -414,33 +411,23 @@ fn describe_problems(cell: &Cell) -> (String, String) {
 /// The swept settings of one combination and its results, as pairs of a label and a formatted
 /// value.
 fn figures(cell: &Cell) -> Vec<(String, String)> {
+    let seconds = |time| format!("{:.2} s", in_seconds(time));
+    let outage = cell
+        .node_outage
+        .map_or("no end".to_owned(), |time| seconds(time.into()));
+    let stored = cell.bytes_per_day.map(|size| bytes(size as f64));
     let results = [
-        (
-            "margin",
-            cell.margin.map(|time| format!("{:.2} s", in_seconds(time))),
-        ),
-        (
-            "outage",
-            Some(cell.node_outage.map_or("no end".to_owned(), |time| {
-                format!("{:.2} s", in_seconds(time))
-            }))
-            .filter(|_| cell.is_in_time()),
-        ),
-        (
-            "stored per day",
-            cell.bytes_per_day.map(|size| bytes(size as f64)),
-        ),
+        ("margin", cell.margin.map(seconds)),
+        ("outage", cell.is_in_time().then_some(outage)),
+        ("stored per day", stored),
     ];
-    settings(cell)
-        .chain(
-            results
-                .into_iter()
-                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
-        )
-        .collect()
+    let known = results
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    settings(cell).chain(known).collect()
 }
 
-/// The tooltip of a cell or a point. It has no text from the user, so it is safe in an attribute.
+/// The tooltip of a cell or a point.
 fn describe(cell: &Cell) -> String {
     let lines = figures(cell)
         .into_iter()

@@ -20,6 +20,7 @@ use leasehold_embed::http_client::ServerUrl;
 use leasehold_embed::sockets::host_name;
 use leasehold_stores::files::file_id;
 use leasehold_stores::temporary::TemporaryDirectory;
+use maud::{DOCTYPE, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tempfile::NamedTempFile;
 
@@ -142,11 +143,14 @@ fn file_stem(address: SocketAddr) -> String {
 }
 
 fn redirecting_page(url: &str) -> String {
-    format!(
-        "<!doctype html>\n<meta charset=\"utf-8\">\n<title>leasehold</title>\n\
-         <meta http-equiv=\"refresh\" content=\"0; url={url}\">\n\
-         <a href=\"{url}\">Open the dashboard</a>\n"
-    )
+    let page = html! {
+        (DOCTYPE)
+        meta charset="utf-8";
+        title { "leasehold" }
+        meta http-equiv="refresh" content={ "0; url=" (url) };
+        a href=(url) { "Open the dashboard" }
+    };
+    page.into_string()
 }
 
 /// The directory for the files, which may not exist yet. Its name has that of this machine, because

@@ -5,10 +5,12 @@ use std::cmp::Reverse;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages::OutageList;
+use maud::Markup;
 
 use crate::commands::sizes::time_axis::TimeAxis;
 use crate::output::outage_table::marked_duration;
-use crate::output::page::{escape, section, table_row};
+use crate::output::page::chart::{Position, bar};
+use crate::output::page::{row, section, table};
 use crate::output::{count, counted, first_names, utc_seconds};
 
 /// The charts mark only the longest outages, to keep the page small.
@@ -33,8 +35,8 @@ impl PageOutages<'_> {
         outages
     }
 
-    /// The SVG of a band for each outage. Its outline keeps a short outage visible.
-    pub(super) fn marks(&self, axis: TimeAxis) -> String {
+    /// A band for each outage. Its outline keeps a short outage visible.
+    pub(super) fn marks(&self, axis: TimeAxis) -> Vec<Markup> {
         let marks = self.longest(MAX_MARKED).into_iter().map(|outage| {
             let x = axis.position(outage.from);
             // A browser draws nothing for a rectangle without a width.
@@ -47,16 +49,12 @@ impl PageOutages<'_> {
                 marked_duration(outage, self.now),
                 utc_seconds(outage.from)
             );
-            format!(
-                "<rect class='outage' x='{x:.3}%' width='{width:.3}%' height='100%'>\
-                 <title>{}</title></rect>\n",
-                escape(&tooltip)
-            )
+            bar("outage", Position { x, y: 0.0 }, width, &tooltip)
         });
         marks.collect()
     }
 
-    pub(super) fn section(&self) -> String {
+    pub(super) fn section(&self) -> Markup {
         let outages = &self.list.outages;
         let mut sentences = Vec::new();
         if outages.is_empty() {
@@ -91,13 +89,13 @@ impl PageOutages<'_> {
             let deleted = counted(self.list.deleted, "outage");
             sentences.push(format!("Not shown: {deleted}, either too old or damaged."));
         }
-        section("wide", "Outages", &sentences.join(" "), &self.table())
+        section("Outages", &sentences.join(" "), self.table())
     }
 
     /// Empty without outages.
-    fn table(&self) -> String {
+    fn table(&self) -> Markup {
         if self.list.outages.is_empty() {
-            return String::new();
+            return Markup::default();
         }
         let header = [
             "#",
@@ -107,19 +105,17 @@ impl PageOutages<'_> {
             "cause",
             "nodes",
         ];
-        let mut rows = table_row("th", &header);
-        for outage in self.longest(MAX_LISTED) {
+        let rows = self.longest(MAX_LISTED).into_iter().map(|outage| {
             let nodes: Vec<_> = outage.nodes.iter().map(ToString::to_string).collect();
-            let cells = [
+            row([
                 outage.number.to_string(),
                 utc_seconds(outage.from),
                 marked_duration(outage, self.now),
                 count(outage.partitions),
                 outage.cause.to_string(),
                 first_names(&nodes),
-            ];
-            rows += &table_row("td", &cells);
-        }
-        format!("<div class='scroll'><table id='outages' class='figures'>\n{rows}</table></div>\n")
+            ])
+        });
+        table(Some("outages"), &header, rows)
     }
 }

@@ -1,12 +1,12 @@
 //! The page of `sizes --html`: the largest batches, the outages, and charts of the sizes and the
 //! commits over time. It has no script, so a tooltip shows the figures of a bucket.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::reports::sizes::{SizeBucket, SizeReport};
+use maud::{Markup, Render, html};
 
 use crate::commands::sizes::notes::Notes;
 use crate::commands::sizes::outages::PageOutages;
@@ -16,7 +16,8 @@ use crate::commands::sizes::time_axis::TimeAxis;
 use crate::output::format_table::FormatTable;
 use crate::output::marks::explain_marks;
 use crate::output::page::axis::Axis;
-use crate::output::page::{Page, escape, section, table_row, y_tick};
+use crate::output::page::chart::{Chart, Position, Tick, bar, circle};
+use crate::output::page::{self, Page, row, section, table};
 use crate::output::stored_text::describe_stored;
 use crate::output::{bytes, rounded_micros, utc_seconds};
 
@@ -27,7 +28,7 @@ pub(super) const MAX_BUCKETS: u64 = 200;
 pub(super) const LISTED_BATCHES: usize = 10;
 
 /// The most steps between the ticks of a vertical axis.
-pub(super) const MAX_STEPS: f64 = 5.0;
+const MAX_STEPS: f64 = 5.0;
 
 /// The page of a report that has at least one batch.
 pub(super) struct SizesPage<'a> {
@@ -74,39 +75,36 @@ impl SizesPage<'_> {
         lines.extend(peaks::describe_busiest_second(summary));
         lines.extend(self.notes.describe_outages());
         lines.extend(self.notes.import.iter().cloned());
-        let mut sections = [
+        let mut sections = vec![
             format_table(report),
             batch_chart(report, &timeline),
             stored_chart(report, &timeline),
             commit_chart(report, &timeline),
             list(report, self.listed),
-        ]
-        .concat();
-        lines.extend(explain_marks(&format!("{} {sections}", lines.join(" "))));
+        ];
+        let shown = html! { (lines.join(" ")) @for section in &sections { (section) } };
+        lines.extend(explain_marks(&shown.into_string()));
         sections.extend(outages.as_ref().map(PageOutages::section));
         let page = Page {
             title: &format!("leasehold sizes: {}", self.name),
             banner: None,
             warnings: &Vec::from_iter(report.damaged.map(text::describe_damage)),
             lines: &lines,
-            style: include_str!("page.css"),
+            styles: &[include_str!("page.css")],
             sections: &sections,
         };
         page.to_html()
     }
 }
 
-fn batch_chart(report: &SizeReport, timeline: &Timeline) -> String {
+fn batch_chart(report: &SizeReport, timeline: &Timeline) -> Markup {
     let largest = report.summary.largest.as_ref();
     let top = largest.map_or(0, |batch| batch.record_bytes);
-    let mut chart = Chart::new(timeline, top as f64, bytes);
+    let mut chart = TimeChart::new(timeline, top as f64, bytes);
     for bucket in &report.buckets {
         let mean = bucket.record_bytes / bucket.batches.max(1);
-        chart.add_bar(
-            bucket,
-            mean as f64,
-            &format!("the mean batch has {}", size(mean)),
-        );
+        let tooltip = format!("the mean batch has {}", size(mean));
+        chart.add_bar(bucket, mean as f64, &tooltip);
     }
     let others = report
         .buckets
@@ -126,24 +124,21 @@ fn batch_chart(report: &SizeReport, timeline: &Timeline) -> String {
         ("dot", "The largest batch of a bucket"),
         ("bar", "The mean batch of a bucket"),
     ];
-    section("wide", "Size of a batch", &caption, &chart.finish(&legend))
+    chart.finish("Size of a batch", &caption, &legend)
 }
 
-fn stored_chart(report: &SizeReport, timeline: &Timeline) -> String {
+fn stored_chart(report: &SizeReport, timeline: &Timeline) -> Markup {
     // Merged buckets can be wider than the others, so the bars show a rate.
     let value = |bucket: &SizeBucket| {
         let width = bucket_width(bucket).max(report.by);
         bucket.stored_bytes as f64 * report.by.div_duration_f64(width)
     };
     let top = report.buckets.iter().map(value).fold(0.0, f64::max);
-    let mut chart = Chart::new(timeline, top, bytes);
+    let mut chart = TimeChart::new(timeline, top, bytes);
     for bucket in &report.buckets {
         let (stored, naive) = (size(bucket.stored_bytes), size(bucket.naive_bytes));
-        chart.add_bar(
-            bucket,
-            value(bucket),
-            &format!("{stored} stored, {naive} in naive"),
-        );
+        let tooltip = format!("{stored} stored, {naive} in naive");
+        chart.add_bar(bucket, value(bucket), &tooltip);
     }
     let by = duration_text(report.by);
     let mut caption = format!(
@@ -151,21 +146,17 @@ fn stored_chart(report: &SizeReport, timeline: &Timeline) -> String {
          incomplete."
     );
     if text::describe_wider_buckets(report).is_some() {
-        let _ = write!(caption, " A wider bucket shows its mean per {by}.");
+        caption += &format!(" A wider bucket shows its mean per {by}.");
     }
-    section("wide", "Stored bytes", &caption, &chart.finish(&[]))
+    chart.finish("Stored bytes", &caption, &[])
 }
 
 /// Says how much time the buckets span.
 fn describe_widths(report: &SizeReport) -> String {
     let by = duration_text(report.by);
+    let is_narrow = |bucket| bucket_width(bucket) <= report.by;
     match text::describe_wider_buckets(report) {
-        Some(note)
-            if report
-                .buckets
-                .iter()
-                .any(|bucket| bucket_width(bucket) <= report.by) =>
-        {
+        Some(note) if report.buckets.iter().any(is_narrow) => {
             format!("{note} The later buckets span {by}.")
         }
         Some(note) => note,
@@ -173,15 +164,11 @@ fn describe_widths(report: &SizeReport) -> String {
     }
 }
 
-fn commit_chart(report: &SizeReport, timeline: &Timeline) -> String {
+fn commit_chart(report: &SizeReport, timeline: &Timeline) -> Markup {
     const TITLE: &str = "Time of a commit";
     let Some(all) = report.summary.commits else {
-        return section(
-            "wide",
-            TITLE,
-            "No times of commits are stored for this range.",
-            "",
-        );
+        let caption = "No times of commits are stored for this range.";
+        return section(TITLE, caption, Markup::default());
     };
     let buckets = report.buckets.iter();
     let buckets = buckets.filter_map(|bucket| Some((bucket, bucket.commits?)));
@@ -189,7 +176,7 @@ fn commit_chart(report: &SizeReport, timeline: &Timeline) -> String {
         .clone()
         .flat_map(|(_, commits)| [commits.slowest_us, commits.median_us])
         .flatten();
-    let mut chart = Chart::new(timeline, highest.fold(0.0, f64::max), rounded_micros);
+    let mut chart = TimeChart::new(timeline, highest.fold(0.0, f64::max), rounded_micros);
     for (bucket, commits) in buckets {
         let tooltip = peaks::describe_commits(commits);
         if let Some(micros) = commits.median_us {
@@ -203,16 +190,11 @@ fn commit_chart(report: &SizeReport, timeline: &Timeline) -> String {
         ("dot", "The slowest commit of a bucket"),
         ("bar", "The median commit of a bucket"),
     ];
-    section(
-        "wide",
-        TITLE,
-        &peaks::describe_commits(all),
-        &chart.finish(&legend),
-    )
+    chart.finish(TITLE, &peaks::describe_commits(all), &legend)
 }
 
-fn format_table(report: &SizeReport) -> String {
-    let table = FormatTable {
+fn format_table(report: &SizeReport) -> Markup {
+    let formats = FormatTable {
         summary: &report.summary,
         latest: None,
     };
@@ -225,43 +207,36 @@ fn format_table(report: &SizeReport) -> String {
         "encode",
         "decode",
     ];
-    let mut html = "<div class='scroll'><table id='formats' class='figures'>\n".to_owned();
-    html += &table_row("th", &header);
-    for row in table.rows() {
-        let cells = [
-            row.name,
-            &row.whole,
-            &row.with_deltas,
-            &row.whole_per_day,
-            &row.with_deltas_per_day,
-            &row.encode,
-            &row.decode,
-        ];
-        html += &table_row("td", &cells);
-    }
-    html += "</table></div>\n";
-    let caption = format!(
-        "{} {}",
-        table.describe_deltas(),
-        table.describe_method(true)
-    );
-    section("wide", "Formats", &caption, &html)
+    let rows = formats.rows().into_iter().map(|format| {
+        row([
+            format.name,
+            &format.whole,
+            &format.with_deltas,
+            &format.whole_per_day,
+            &format.with_deltas_per_day,
+            &format.encode,
+            &format.decode,
+        ])
+    });
+    let caption = [formats.describe_deltas(), formats.describe_method(true)].join(" ");
+    section("Formats", &caption, table(Some("formats"), &header, rows))
 }
 
-fn list(report: &SizeReport, listed: usize) -> String {
-    let mut html = "<div class='scroll'><table id='largest' class='figures'>\n".to_owned();
-    html += &table_row("th", &LIST_HEADER);
-    for batch in &report.largest {
-        html += &table_row("td", &peaks::list_cells(batch, &report.summary));
-        let (columns, explanation) = (LIST_HEADER.len(), escape(&batch.explanation));
-        let _ = writeln!(
-            html,
-            "<tr class='why'><td colspan='{columns}'>{explanation}</td></tr>"
-        );
-    }
-    html += "</table></div>\n";
+fn list(report: &SizeReport, listed: usize) -> Markup {
+    let rows = report.largest.iter().map(|batch| {
+        html! {
+            (row(peaks::list_cells(batch, &report.summary)))
+            tr class="why" { td colspan=(LIST_HEADER.len()) { (batch.explanation) } }
+        }
+    });
     let caption = peaks::describe_gaps_in_list(report, listed).unwrap_or_default();
-    section("wide", "Largest batches", &caption, &html)
+    let list = table(Some("largest"), &LIST_HEADER, rows);
+    section("Largest batches", &caption, list)
+}
+
+/// The vertical axis for values from 0 to `highest`. Its ticks are whole numbers.
+pub(super) fn value_axis(highest: f64) -> Axis {
+    Axis::between(0.0, highest.max(MAX_STEPS), MAX_STEPS)
 }
 
 /// What the charts of a page have in common.
@@ -269,101 +244,91 @@ struct Timeline {
     axis: TimeAxis,
     /// The width of the buckets, unless their sizes are merged.
     by: Duration,
-    /// The SVG of the outages.
-    outage_marks: String,
+    outage_marks: Vec<Markup>,
 }
 
-/// An SVG chart of values over time, while it is drawn.
-struct Chart<'a> {
+/// Collects the marks of a chart of values over time.
+struct TimeChart<'a> {
     timeline: &'a Timeline,
     value_axis: Axis,
-    /// The axes and the bars.
-    svg: String,
-    /// The dots, which are drawn last so that no outage covers them.
-    dots: String,
+    /// Formats a value with its unit.
+    label: fn(f64) -> String,
+    bars: Vec<Markup>,
+    dots: Vec<Markup>,
     /// The width of the widest bucket that has a bar.
     widest: Duration,
 }
 
-impl<'a> Chart<'a> {
-    /// Draws the axes for values up to `highest`.
+impl<'a> TimeChart<'a> {
+    /// An empty chart for values up to `highest`.
     fn new(timeline: &'a Timeline, highest: f64, label: fn(f64) -> String) -> Self {
-        let mut chart = Self {
+        Self {
             timeline,
-            value_axis: Axis::between(0.0, highest.max(MAX_STEPS), MAX_STEPS),
-            svg: format!("<svg role='img'>{}", timeline.axis.ticks()),
-            dots: String::new(),
+            value_axis: value_axis(highest),
+            label,
+            bars: Vec::new(),
+            dots: Vec::new(),
             widest: Duration::ZERO,
-        };
-        for tick in chart.value_axis.ticks() {
-            let label = if tick == 0.0 {
-                "0".to_owned()
-            } else {
-                label(tick).replace(".00", "")
-            };
-            chart.svg += &y_tick(chart.height(tick), &label);
         }
-        chart
     }
 
-    /// The position of a value, in percent from the top.
-    fn height(&self, value: f64) -> f64 {
-        100.0 - 100.0 * self.value_axis.share(value)
+    fn position(&self, time: ClusterTime, value: f64) -> Position {
+        Position {
+            x: self.timeline.axis.position(time),
+            y: self.value_axis.depth(value),
+        }
     }
 
     fn add_bar(&mut self, bucket: &SizeBucket, value: f64, tooltip: &str) {
-        let x = self.timeline.axis.position(bucket.from);
-        let width = self.timeline.axis.position(bucket.to) - x;
-        let y = self.height(value);
+        let top_left = self.position(bucket.from, value);
+        let width = self.timeline.axis.position(bucket.to) - top_left.x;
         let span = bucket_width(bucket);
         self.widest = self.widest.max(span);
-        let class = if span > self.timeline.by {
-            "bar merged"
-        } else {
-            "bar"
-        };
-        let _ = writeln!(
-            self.svg,
-            "<rect class='{class}' x='{x:.3}%' y='{y:.2}%' width='{width:.3}%' height='{:.2}%' \
-             shape-rendering='crispEdges'><title>The {} from {}: {}</title></rect>",
-            100.0 - y,
-            duration_text(span),
-            utc_seconds(bucket.from),
-            escape(tooltip)
-        );
+        let is_merged = span > self.timeline.by;
+        let class = if is_merged { "bar merged" } else { "bar" };
+        let from = utc_seconds(bucket.from);
+        let tooltip = format!("The {} from {from}: {tooltip}", duration_text(span));
+        self.bars.push(bar(class, top_left, width, &tooltip));
     }
 
     fn add_dot(&mut self, class: &str, time: ClusterTime, value: f64, tooltip: &str) {
-        let radius = if class == "peak" { 5 } else { 3 };
-        let _ = writeln!(
-            self.dots,
-            "<circle class='{class}' cx='{:.3}%' cy='{:.2}%' r='{radius}'><title>{}</title></circle>",
-            self.timeline.axis.position(time),
-            self.height(value),
-            escape(tooltip)
-        );
+        let radius = if class == "peak" { 5.0 } else { 3.0 };
+        let centre = self.position(time, value);
+        self.dots.push(circle(class, centre, radius, tooltip));
     }
 
-    /// Returns the chart with a legend. `legend` has a class and a text for each kind of value.
-    fn finish(self, legend: &[(&str, &str)]) -> String {
-        let day_lines = self.timeline.axis.day_lines();
-        let outages = &self.timeline.outage_marks;
+    /// The section with the chart. `legend` has a class and a text for each kind of value.
+    fn finish(self, title: &str, caption: &str, legend: &[(&str, &str)]) -> Markup {
+        let Timeline { axis, by, .. } = *self.timeline;
+        let outages = self.timeline.outage_marks.clone();
         let merged = format!("A merged bucket of {}", duration_text(self.widest));
         let mut legend = legend.to_vec();
-        if self.widest > self.timeline.by {
+        if self.widest > by {
             legend.push(("merged", &merged));
         }
         if !outages.is_empty() {
             legend.push(("outage", "An outage"));
         }
-        let entries = legend
-            .iter()
-            .map(|(class, text)| format!("<li><i class='{class}'></i>{text}</li>\n"));
-        format!(
-            "{}{day_lines}{outages}{}</svg>\n<ul>{}</ul>\n",
-            self.svg,
-            self.dots,
-            entries.collect::<String>()
-        )
+        let y_ticks = self.value_axis.ticks().map(|tick| {
+            let label = if tick == 0.0 {
+                "0".to_owned()
+            } else {
+                (self.label)(tick).replace(".00", "")
+            };
+            Tick::new(self.value_axis.depth(tick), label)
+        });
+        // Smoothed edges would show a seam between two bars.
+        let bars = html! { g shape-rendering="crispEdges" { @for bar in self.bars { (bar) } } };
+        let chart = Chart {
+            title,
+            caption,
+            x_ticks: axis.ticks(),
+            y_ticks: y_ticks.collect(),
+            // The dots come last, so that no outage covers them.
+            marks: [vec![bars], axis.day_lines(), outages, self.dots].concat(),
+            legend: page::legend(&legend),
+            ..Chart::default()
+        };
+        chart.render()
     }
 }

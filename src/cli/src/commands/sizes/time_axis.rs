@@ -1,9 +1,9 @@
 //! [`TimeAxis`]: the horizontal axis of the charts of `sizes --html`.
 
-use std::fmt::Write;
-
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+use maud::Markup;
 
+use crate::output::page::chart::{Position, Tick, line};
 use crate::output::utc_seconds;
 
 const SECOND_MS: u64 = 1_000;
@@ -69,20 +69,20 @@ impl TimeAxis {
         indexes.map(move |index| ClusterTime::from_millis(index * step_ms))
     }
 
-    /// The SVG of a line at each midnight.
-    pub(super) fn day_lines(self) -> String {
+    /// A line at each midnight.
+    pub(super) fn day_lines(self) -> Vec<Markup> {
         if self.length_ms() > MAX_DAY_LINES * DAY_MS {
-            return String::new();
+            return Vec::new();
         }
         let lines = self.multiples(DAY_MS).map(|midnight| {
             let x = self.position(midnight);
-            format!("<line class='day' x1='{x:.3}%' x2='{x:.3}%' y2='100%'/>\n")
+            line("day", Position { x, y: 0.0 }, Position { x, y: 100.0 })
         });
         lines.collect()
     }
 
-    /// The SVG of the ticks at round times, with their labels.
-    pub(super) fn ticks(self) -> String {
+    /// The ticks at round times.
+    pub(super) fn ticks(self) -> Vec<Tick> {
         let shortest = self.length_ms().div_ceil(MAX_TIME_STEPS);
         let step = STEPS_MS
             .into_iter()
@@ -90,44 +90,40 @@ impl TimeAxis {
             .unwrap_or_else(|| shortest.next_multiple_of(DAY_MS));
         let is_major = |time: &ClusterTime| time.millis().is_multiple_of(2 * step);
         let Some(first_major) = self.multiples(step).find(is_major) else {
-            return tick(0.0, "", &label(self.first, step, true));
+            return vec![tick(0.0, label(self.first, step, true), true)];
         };
         let ticks = self.multiples(step).map(|time| {
             let has_date = time == first_major || time.millis().is_multiple_of(DAY_MS);
-            let class = if is_major(&time) { "" } else { "minor" };
-            tick(self.position(time), class, &label(time, step, has_date))
+            let label = label(time, step, has_date);
+            tick(self.position(time), label, is_major(&time))
         });
         ticks.collect()
     }
 }
 
 /// The lines of a label: the time of day unless the steps are whole days, and then the date.
-fn label(time: ClusterTime, step_ms: u64, has_date: bool) -> Vec<String> {
+fn label(time: ClusterTime, step_ms: u64, has_date: bool) -> String {
     let text = utc_seconds(time);
     let (date, time_of_day) = text.split_once(' ').unwrap_or_default();
     let mut lines = Vec::new();
     if step_ms < MINUTE_MS {
-        lines.push(time_of_day.to_owned());
+        lines.push(time_of_day);
     } else if step_ms < DAY_MS {
-        lines.push(time_of_day.chars().take("09:46".len()).collect());
+        lines.extend(time_of_day.get(.."09:46".len()));
     }
     if has_date {
-        lines.push(date.to_owned());
+        lines.push(date);
     }
-    lines
+    lines.join("\n")
 }
 
-/// A grid line with the lines of its label. A narrow screen hides a label of the class `minor`.
-pub(super) fn tick(x: f64, class: &str, label: &[String]) -> String {
-    let mut svg = format!("<line x1='{x:.3}%' x2='{x:.3}%' y2='100%'/>");
-    for (number, line) in (1..).zip(label) {
-        let dy = 17 * number;
-        let _ = write!(
-            svg,
-            "<text class='time {class}' x='{x:.3}%' y='100%' dy='{dy}'>{line}</text>"
-        );
+/// A tick of a time axis. A narrow screen shows only the labels of the major ticks.
+pub(super) fn tick(position: f64, label: String, is_major: bool) -> Tick {
+    Tick {
+        position,
+        label,
+        class: Some(if is_major { "time" } else { "time minor" }),
     }
-    svg + "\n"
 }
 
 #[cfg(test)]
@@ -141,9 +137,10 @@ mod tests {
         let first = ClusterTime::from_millis(1_774_000_000_123);
         for length in (0..40).map(|exponent| (1 << exponent) - 1) {
             let last = first + Duration::from_millis(length);
-            let svg = TimeAxis { first, last }.ticks();
-            assert!(svg.contains('-'), "{svg}");
-            assert!(svg.lines().count() as u64 <= MAX_TIME_STEPS, "{svg}");
+            let ticks = TimeAxis { first, last }.ticks();
+            let labels: Vec<_> = ticks.into_iter().map(|tick| tick.label).collect();
+            assert!(labels.concat().contains('-'), "{labels:?}");
+            assert!(labels.len() as u64 <= MAX_TIME_STEPS, "{labels:?}");
         }
     }
 }

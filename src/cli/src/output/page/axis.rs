@@ -61,8 +61,13 @@ impl Axis {
     }
 
     /// The position of a value as a share of the axis, from 0 to 1.
-    pub(crate) fn share(&self, value: f64) -> f64 {
+    fn share(&self, value: f64) -> f64 {
         (value - self.from) / (self.to - self.from)
+    }
+
+    /// The position of a value in percent from the top, if the axis is as high as the chart.
+    pub(crate) fn depth(&self, value: f64) -> f64 {
+        100.0 - 100.0 * self.share(value)
     }
 
     /// The position of a value in percent of a chart. The ends of the axis are a little inside the

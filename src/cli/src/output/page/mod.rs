@@ -1,12 +1,13 @@
-//! [`Page`]: a report as one HTML file, and the parts of its charts and tables.
+//! [`Page`]: a report as one HTML file, and the sections, tables and legends that it consists of.
 //!
-//! Positions in a chart are percentages, so that its text keeps its size on a narrow screen.
-//!
-//! `check`, `plan`, `sizes` and `compare` use it for `--html`.
+//! `check`, `plan`, `sizes` and `compare` use it for `--html`. All HTML comes from [`maud`], which
+//! escapes each text and attribute.
 
 pub(crate) mod axis;
+pub(crate) mod chart;
 
 use leasehold_metadata::reports::gate::{Outcome, Verdict};
+use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
 use crate::output::printed_warnings;
 
@@ -17,15 +18,14 @@ pub(crate) struct Page<'a> {
     /// The warnings that are part of the report. The page adds those that the command has printed
     /// to standard error.
     pub warnings: &'a [String],
-    /// Plain text below the warnings.
+    /// The text below the warnings.
     pub lines: &'a [String],
-    /// CSS in addition to `page.css`.
-    pub style: &'a str,
-    /// The `section` elements.
-    pub sections: &'a str,
+    /// Style sheets in addition to `page.css`. They are not escaped, so they must be constants.
+    pub styles: &'a [&'static str],
+    pub sections: &'a [Markup],
 }
 
-/// The verdict of a page, which comes before everything else. Its texts are plain.
+/// The verdict of a page, which comes before everything else.
 pub(crate) struct Banner {
     /// The `id` of the element.
     pub id: &'static str,
@@ -37,39 +37,39 @@ pub(crate) struct Banner {
 
 impl Page<'_> {
     pub(crate) fn to_html(&self) -> String {
-        let lines: Vec<_> = self.lines.iter().map(|line| escape(line)).collect();
-        format!(
-            include_str!("page.html"),
-            title = escape(self.title),
-            common_style = include_str!("page.css"),
-            style = self.style,
-            banner = self
-                .banner
-                .as_ref()
-                .map(Banner::to_html)
-                .unwrap_or_default(),
-            warnings = self.warning_box(),
-            lines = lines.join("<br>"),
-            sections = self.sections,
-        )
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (self.title) }
+                link rel="icon" href="data:,";
+                style { (PreEscaped(include_str!("page.css"))) (PreEscaped(self.styles.join("\n"))) }
+                h1 { (self.title) }
+                @if let Some(banner) = &self.banner { (banner) }
+                (self.warning_box())
+                p { (join(self.lines, html! { br; })) }
+                main { @for section in self.sections { (section) } }
+            }
+        };
+        page.into_string()
     }
 
     /// Each different warning once. Empty if there are none.
-    fn warning_box(&self) -> String {
-        let mut paragraphs = Vec::new();
-        for warning in self.warnings.iter().chain(&printed_warnings::all()) {
-            let paragraph = format!("<p><strong>Warning:</strong> {}</p>\n", escape(warning));
-            if !paragraphs.contains(&paragraph) {
-                paragraphs.push(paragraph);
+    fn warning_box(&self) -> Markup {
+        let mut warnings = Vec::new();
+        for warning in self.warnings.iter().cloned().chain(printed_warnings::all()) {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
             }
         }
-        if paragraphs.is_empty() {
-            return String::new();
+        html! {
+            @if !warnings.is_empty() {
+                div id="warnings" class="undecided" {
+                    @for warning in warnings { p { strong { "Warning:" } " " (warning) } }
+                }
+            }
         }
-        format!(
-            "<div id='warnings' class='undecided'>\n{}</div>\n",
-            paragraphs.concat()
-        )
     }
 }
 
@@ -83,60 +83,67 @@ impl Banner {
             details: verdict.reasons().map(str::to_owned).collect(),
         }
     }
+}
 
-    fn to_html(&self) -> String {
+impl Render for Banner {
+    fn render(&self) -> Markup {
         let class = match self.outcome {
             Outcome::Passed => "passed",
             Outcome::Failed => "failed",
             Outcome::Undecided => "undecided",
         };
-        let details = self
-            .details
-            .iter()
-            .map(|detail| format!("<p>{}</p>\n", escape(detail)));
-        format!(
-            "<div id='{}' class='{class}'>\n<strong>{}</strong>\n{}</div>\n",
-            self.id,
-            escape(&self.headline),
-            details.collect::<String>()
-        )
+        html! {
+            div id=(self.id) class=(class) {
+                strong { (self.headline) }
+                @for detail in &self.details { p { (detail) } }
+            }
+        }
     }
 }
 
-/// A vertical grid line with its label. `x` is in percent from the left.
-pub(crate) fn x_tick(x: f64, label: &str) -> String {
-    format!(
-        "<line x1='{x:.2}%' x2='{x:.2}%' y2='100%'/><text x='{x:.2}%' y='100%' dy='18'>{label}</text>\n"
-    )
+/// A section of a page. The caption can be empty.
+pub(crate) fn section(title: &str, caption: &str, body: Markup) -> Markup {
+    html! {
+        section {
+            h2 { (title) }
+            @if !caption.is_empty() { p { (caption) } }
+            (body)
+        }
+    }
 }
 
-/// A horizontal grid line with its label. `y` is in percent from the top.
-pub(crate) fn y_tick(y: f64, label: &str) -> String {
-    format!(
-        "<line y1='{y:.2}%' y2='{y:.2}%' x2='100%'/><text class='y-axis' x='-8' y='{y:.2}%' dy='4'>{label}</text>\n"
-    )
+/// A table of figures, which scrolls sideways on a narrow screen. The header can be empty.
+pub(crate) fn table(
+    id: Option<&str>,
+    header: &[impl Render],
+    rows: impl IntoIterator<Item = Markup>,
+) -> Markup {
+    html! {
+        div class="scroll" {
+            table id=[id] class="figures" {
+                @if !header.is_empty() { tr { @for name in header { th { (name) } } } }
+                @for row in rows { (row) }
+            }
+        }
+    }
 }
 
-/// The title below the horizontal axis.
-pub(crate) fn x_title(title: &str) -> String {
-    format!("<text x='50%' y='100%' dy='42'>{title}</text>")
+/// A row of a [`table`].
+pub(crate) fn row(cells: impl IntoIterator<Item: Render>) -> Markup {
+    html! { tr { @for cell in cells { td { (cell) } } } }
 }
 
-/// A section with a title, a caption in plain text, and the HTML of its body.
-pub(crate) fn section(class: &str, title: &str, caption: &str, body: &str) -> String {
-    let caption = escape(caption);
-    format!("<section class='{class}'>\n<h2>{title}</h2>\n<p>{caption}</p>\n{body}</section>\n")
+/// A list that explains colours. Each entry has the CSS class of a colour, and its meaning.
+pub(crate) fn legend(entries: &[(impl Render, impl Render)]) -> Markup {
+    html! { ul { @for (class, meaning) in entries { li { i class=(class) {} (meaning) } } } }
 }
 
-/// A row of a table. `tag` is `th` or `td`, and the cells are plain text.
-pub(crate) fn table_row(tag: &str, cells: &[impl AsRef<str>]) -> String {
-    let cells = cells
-        .iter()
-        .map(|cell| format!("<{tag}>{}</{tag}>", escape(cell.as_ref())));
-    format!("<tr>{}</tr>\n", cells.collect::<String>())
-}
-
-/// Escapes the text of an element. The result is not safe in an attribute.
-pub(crate) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
+/// The parts, with a separator between each two of them.
+pub(crate) fn join(parts: impl IntoIterator<Item: Render>, separator: impl Render) -> Markup {
+    html! {
+        @for (index, part) in parts.into_iter().enumerate() {
+            @if index > 0 { (separator) }
+            (part)
+        }
+    }
 }

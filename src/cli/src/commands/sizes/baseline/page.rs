@@ -1,19 +1,19 @@
 //! The page of `sizes --baseline --html`: the verdict, and then the totals and the intervals of
 //! both runs.
 
-use std::fmt::Write;
 use std::path::Path;
 
 use leasehold_metadata::reports::baseline::Comparison;
 use leasehold_metadata::reports::baseline::elapsed::{change, describe_period, elapsed_text};
 use leasehold_metadata::reports::baseline::spans::Figures;
+use maud::{Markup, Render};
 
 use crate::commands::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};
-use crate::commands::sizes::page::MAX_STEPS;
+use crate::commands::sizes::page::value_axis;
 use crate::commands::sizes::time_axis::{MAX_TIME_STEPS, tick};
 use crate::output::bytes;
-use crate::output::page::axis::Axis;
-use crate::output::page::{Banner, Page, section, table_row, y_tick};
+use crate::output::page::chart::{Chart, Position, Tick, bar};
+use crate::output::page::{Banner, Page, legend, row, section, table};
 
 const INTERVALS_HEADER: [&str; 7] = [
     "from",
@@ -28,25 +28,24 @@ const INTERVALS_HEADER: [&str; 7] = [
 /// `name` is the data directory or the address of this run.
 pub(crate) fn to_html(comparison: &Comparison, name: &str, baseline: &Path) -> String {
     let intervals = comparison.intervals.iter().map(|interval| {
-        let mut row = vec![elapsed_text(interval.from)];
+        let mut cells = vec![elapsed_text(interval.from)];
         for cell in [text::stored, text::largest] {
             let (old, new) = (cell(&interval.baseline), cell(&interval.current));
-            row.extend([old.text(), new.text(), change(old.value, new.value)]);
+            cells.extend([old.text(), new.text(), change(old.value, new.value)]);
         }
-        row
+        row(cells)
     });
-    let totals = table("totals", &TOTALS_HEADER, text::total_rows(comparison));
-    let intervals = table("intervals", &INTERVALS_HEADER, intervals.collect());
+    let intervals = table(Some("intervals"), &INTERVALS_HEADER, intervals);
+    let totals = text::total_rows(comparison).into_iter().map(row);
     let caption = "The times count from the first batch of each run.";
     let sections = [
-        section("wide", "Totals", "", &totals),
+        section("Totals", "", table(Some("totals"), &TOTALS_HEADER, totals)),
         chart(comparison, "Stored bytes", text::stored),
         chart(comparison, "Largest batch", text::largest),
-        section("wide", "Intervals", caption, &intervals),
-    ]
-    .concat();
+        section("Intervals", caption, intervals),
+    ];
     let mut lines = vec![text::headline(comparison)];
-    if sections.contains('≈') {
+    if sections.iter().any(|section| section.0.contains('≈')) {
         lines.push(ESTIMATE_NOTE.to_owned());
     }
     let page = Page {
@@ -54,41 +53,29 @@ pub(crate) fn to_html(comparison: &Comparison, name: &str, baseline: &Path) -> S
         banner: comparison.gate.as_ref().map(Banner::of_gate),
         warnings: &[],
         lines: &lines,
-        style: include_str!("../page.css"),
+        styles: &[include_str!("../page.css")],
         sections: &sections,
     };
     page.to_html()
 }
 
-fn table(id: &str, header: &[&str], rows: Vec<Vec<String>>) -> String {
-    let rows: String = rows.iter().map(|row| table_row("td", row)).collect();
-    let header = table_row("th", header);
-    format!("<div class='scroll'><table id='{id}' class='figures'>\n{header}{rows}</table></div>\n")
-}
-
 /// A chart with two bars for each interval, one for each run.
-fn chart(comparison: &Comparison, title: &str, cell: fn(&Figures) -> Cell) -> String {
+fn chart(comparison: &Comparison, title: &str, cell: fn(&Figures) -> Cell) -> Markup {
     let intervals = &comparison.intervals;
-    let values = intervals.iter().flat_map(|interval| {
-        [
-            cell(&interval.baseline).value,
-            cell(&interval.current).value,
-        ]
-    });
-    let highest = values.flatten().max().unwrap_or(0) as f64;
-    let axis = Axis::between(0.0, highest.max(MAX_STEPS), MAX_STEPS);
-    let mut svg = "<svg role='img'>".to_owned();
-    for tick in axis.ticks() {
-        let label = bytes(tick).replace(".00", "");
-        svg += &y_tick(100.0 - 100.0 * axis.share(tick), &label);
-    }
+    let figures = intervals
+        .iter()
+        .flat_map(|interval| [&interval.baseline, &interval.current]);
+    let highest = figures.filter_map(|figures| cell(figures).value).max();
+    let axis = value_axis(highest.unwrap_or(0) as f64);
+    let y_tick = |tick| Tick::new(axis.depth(tick), bytes(tick).replace(".00", ""));
     let step = 100.0 / intervals.len() as f64;
     let intervals_per_tick = intervals.len().div_ceil(MAX_TIME_STEPS as usize).max(1);
     let ticks = intervals.iter().enumerate().step_by(intervals_per_tick);
-    for (number, (index, interval)) in ticks.enumerate() {
-        let class = if number % 2 == 0 { "" } else { "minor" };
-        svg += &tick(index as f64 * step, class, &[elapsed_text(interval.from)]);
-    }
+    let x_ticks = ticks.enumerate().map(|(number, (index, interval))| {
+        let label = elapsed_text(interval.from);
+        tick(index as f64 * step, label, number % 2 == 0)
+    });
+    let mut marks = Vec::new();
     for (index, interval) in intervals.iter().enumerate() {
         let period = describe_period(&(interval.from..interval.to));
         for (class, name, offset, figures) in [
@@ -96,20 +83,20 @@ fn chart(comparison: &Comparison, title: &str, cell: fn(&Figures) -> Cell) -> St
             ("dot", "This run", 0.5, &interval.current),
         ] {
             let cell = cell(figures);
-            let height = 100.0 * axis.share(cell.value.unwrap_or(0) as f64);
-            let _ = writeln!(
-                svg,
-                "<rect class='{class}' x='{:.3}%' y='{:.2}%' width='{:.3}%' height='{height:.2}%'>\
-                 <title>{name} from {period}: {}</title></rect>",
-                (index as f64 + offset) * step,
-                100.0 - height,
-                0.4 * step,
-                cell.text()
-            );
+            let x = (index as f64 + offset) * step;
+            let y = axis.depth(cell.value.unwrap_or(0) as f64);
+            let tooltip = format!("{name} from {period}: {}", cell.text());
+            marks.push(bar(class, Position { x, y }, 0.4 * step, &tooltip));
         }
     }
-    svg += "</svg>\n<ul><li><i class='bar'></i>The baseline</li>\n\
-            <li><i class='dot'></i>This run</li></ul>\n";
-    let caption = "Each interval has a bar for each run. The last interval can be shorter.";
-    section("wide", title, caption, &svg)
+    let chart = Chart {
+        title,
+        caption: "Each interval has a bar for each run. The last interval can be shorter.",
+        x_ticks: x_ticks.collect(),
+        y_ticks: axis.ticks().map(y_tick).collect(),
+        marks,
+        legend: legend(&[("bar", "The baseline"), ("dot", "This run")]),
+        ..Chart::default()
+    };
+    chart.render()
 }
