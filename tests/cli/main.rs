@@ -66,6 +66,8 @@ mod overload;
 mod own_codec;
 #[cfg(target_os = "linux")]
 mod owner;
+#[cfg(unix)]
+mod page_escaping;
 #[cfg(target_os = "linux")]
 mod plain_text;
 mod plan;

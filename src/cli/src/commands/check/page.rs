@@ -72,9 +72,6 @@ impl SeedPage<'_> {
         };
         let page = Page {
             title: &title,
-            banner: None,
-            warnings: &[],
-            lines: &[],
             styles: &[library("uPlot.min.css"), include_str!("page.css")],
             sections: &[
                 self.verdict(),
@@ -82,6 +79,7 @@ impl SeedPage<'_> {
                 self.scenario_section().unwrap_or_default(),
                 self.scripts(violation.is_some()),
             ],
+            ..Page::default()
         };
         page.to_html()
     }
@@ -114,17 +112,13 @@ impl SeedPage<'_> {
     fn describe_run(&self) -> String {
         let scenario = self.scenario;
         let partitions = scenario.objects().into_values().map(u64::from).sum();
-        let is_shortened = self.report().is_some_and(|report| report.shrunk.is_some());
+        let shrunk = self.report().and_then(|report| report.shrunk.as_ref());
+        let shortened = shrunk.map_or("", |_| ", with a shortened schedule of faults");
         format!(
-            "This is seed {} of {} in the model {}{}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
+            "This is seed {} of {} in the model {}{shortened}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
             scenario.seed,
             self.info.scenario,
             scenario.model.name(),
-            if is_shortened {
-                ", with a shortened schedule of faults"
-            } else {
-                ""
-            },
             counted(partitions, "partition"),
             counted(scenario.cluster.nodes.into(), "node"),
             counted(scenario.cluster.drivers.into(), "driver"),
@@ -149,11 +143,9 @@ impl SeedPage<'_> {
             add("sentence", "Rule", &format!("{rule}."));
             let broken = report.explanation.broken_assumptions();
             if broken.is_empty() {
-                add(
-                    "",
-                    "Assumptions",
-                    "The run breaks none of the protocol's assumptions about clocks or restores.",
-                );
+                let text =
+                    "The run breaks none of the protocol's assumptions about clocks or restores.";
+                add("", "Assumptions", text);
             } else {
                 let text = broken.join("; ");
                 add("sentence bad", "Broken assumption", &format!("{text}."));

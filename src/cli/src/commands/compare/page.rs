@@ -63,28 +63,21 @@ pub(super) fn to_html(
     rounds: &[Rounds],
     differences: Option<&Differences>,
 ) -> String {
-    let mut lines = match results.batches.as_slice() {
-        [MeasuredBatch { overview, .. }] => {
-            let mut lines = vec![format!("{}:", overview.description)];
-            lines.extend(overview.facts.iter().cloned());
-            lines
-        }
-        _ => vec![format!(
-            "{}. All axes are logarithmic, and lower is better.",
-            results.description
-        )],
-    };
-    lines.extend(results.describe_best());
-    if results.batches.len() > 1 {
+    let mut lines = Vec::new();
+    if let [MeasuredBatch { overview, .. }] = results.batches.as_slice() {
+        lines.push(format!("{}:", overview.description));
+        lines.extend(overview.facts.iter().cloned());
+        lines.extend(results.describe_best());
+    } else {
+        let scale = "All axes are logarithmic, and lower is better.";
+        lines.push(format!("{}. {scale}", results.description));
+        lines.extend(results.describe_best());
         lines.extend(results.listing_notes.iter().cloned());
     }
     lines.extend(results.notes());
     let list_row = LeaseList::Borrowed.codec_name(Format::Compact);
-    if results
-        .batches
-        .iter()
-        .any(|batch| batch.overview.times.result_of(&list_row).is_some())
-    {
+    let has_lists = |batch: &MeasuredBatch| batch.overview.times.result_of(&list_row).is_some();
+    if results.batches.iter().any(has_lists) {
         lines.push(LISTS_NOTE.to_owned());
     }
     // A report in text has this warning on standard output, so the page can't take it from standard
@@ -112,20 +105,15 @@ pub(super) fn to_html(
 
 impl Metric {
     /// The figures of all formats that can store the batch.
-    fn values(&self, batch: &Overview) -> Vec<f64> {
+    fn values(&self, batch: &Overview) -> impl Iterator<Item = f64> + Clone {
         let variants = FormatVariant::COMPARED.into_iter();
-        variants
-            .filter_map(|variant| (self.value)(batch, &variant.name()))
-            .collect()
+        variants.filter_map(|variant| (self.value)(batch, &variant.name()))
     }
 
     fn bars(&self, batch: &Overview) -> Markup {
         // Start above 0 to avoid dividing by zero, because a coarse clock can measure every time as
         // 0.
-        let longest = self
-            .values(batch)
-            .into_iter()
-            .fold(f64::MIN_POSITIVE, f64::max);
+        let longest = self.values(batch).fold(f64::MIN_POSITIVE, f64::max);
         let bars = html! {
             table class="bars" {
                 @for name in FormatVariant::COMPARED.map(FormatVariant::name) {
@@ -147,11 +135,8 @@ impl Metric {
     fn lines(&self, batches: &[MeasuredBatch]) -> Markup {
         let points: Vec<_> = batches.iter().map(|batch| batch.point).collect();
         let x_axis = LogAxis::of_points(&points);
-        let y_axis = LogAxis::around(
-            batches
-                .iter()
-                .flat_map(|batch| self.values(&batch.overview)),
-        );
+        let overviews = batches.iter().map(|batch| &batch.overview);
+        let y_axis = LogAxis::around(overviews.flat_map(|overview| self.values(overview)));
         let x_title = points.first().map_or("", |point| point.title());
         let mut x_ticks: Vec<Tick> = Vec::new();
         for point in points {

@@ -4,6 +4,8 @@
 //! A swept setting can change either figure very little or not at all, so the axes fit the values,
 //! and the labels move aside until they cover nothing. Positions are in percent of the chart.
 
+use maud::{Markup, Render};
+
 use crate::output::page::axis::Axis;
 use crate::output::page::chart::{self, Chart, Position, Tick};
 
@@ -37,9 +39,12 @@ pub(super) struct Dot {
     pub is_on_top: bool,
 }
 
-/// A chart of series of points, each with its label. It has no title or caption yet. `None` if
-/// there is no point.
-pub(super) fn scatter_plot(series: &[(String, Vec<Dot>)]) -> Option<Chart<'static>> {
+/// A chart of series of points, each with its label. `None` if there is no point.
+pub(super) fn scatter_plot(
+    title: &str,
+    caption: &str,
+    series: &[(String, Vec<Dot>)],
+) -> Option<Markup> {
     let mut dots: Vec<_> = series.iter().flat_map(|(_, dots)| dots).collect();
     dots.sort_by_key(|dot| dot.is_on_top);
     let x_axis = Axis::around(dots.iter().map(|dot| dot.outage), MAX_X_STEPS)?;
@@ -79,7 +84,9 @@ pub(super) fn scatter_plot(series: &[(String, Vec<Dot>)]) -> Option<Chart<'stati
         marks.push(chart::circle(&dot.class, position(dot), 5.5, &dot.tooltip));
     }
     marks.extend(labels);
-    Some(Chart {
+    let chart = Chart {
+        title,
+        caption,
         description: Some("Bytes per day, plotted against the outage after a node crashes"),
         x_title: Some("outage after a node crashes"),
         y_title: Some("per day"),
@@ -87,22 +94,16 @@ pub(super) fn scatter_plot(series: &[(String, Vec<Dot>)]) -> Option<Chart<'stati
         y_ticks: y_axis.ticks().map(y_tick).collect(),
         marks,
         ..Chart::default()
-    })
+    };
+    Some(chart.render())
 }
 
 /// The largest unit that is at most this number of bytes: its size, and its name.
 fn byte_unit(bytes: f64) -> (f64, &'static str) {
-    let units = [
-        (1e15, "PB"),
-        (1e12, "TB"),
-        (1e9, "GB"),
-        (1e6, "MB"),
-        (1e3, "kB"),
-    ];
-    units
-        .into_iter()
-        .find(|(size, _)| *size <= bytes)
-        .unwrap_or((1.0, "bytes"))
+    let sizes = [1e15, 1e12, 1e9, 1e6, 1e3].into_iter();
+    let mut units = sizes.zip(["PB", "TB", "GB", "MB", "kB"]);
+    let unit = units.find(|(size, _)| *size <= bytes);
+    unit.unwrap_or((1.0, "bytes"))
 }
 
 /// A rectangle that a point or a label covers on a phone, in pixels.

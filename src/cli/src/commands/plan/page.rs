@@ -9,7 +9,7 @@ use leasehold_metadata::reports::gate::Outcome;
 use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
-use maud::{Markup, Render, html};
+use maud::{Markup, html};
 
 use crate::commands::plan::chart::{Dot, scatter_plot};
 use crate::commands::plan::problems::{self, describe_lapse_causes};
@@ -18,7 +18,6 @@ use crate::commands::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, v
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict::describe_exceeded;
 use crate::output::bytes;
-use crate::output::page::chart::Chart;
 use crate::output::page::{self, Banner, Page, join, row, section, table};
 
 /// The colour of a cell or a point. The legend has this order.
@@ -38,20 +37,14 @@ enum Rating {
 impl Rating {
     /// Only a cell without any problem is safe or recommended.
     fn of(cell: &Cell) -> Self {
+        use Problem::{Misread, NoRecovery, UnfitFormat, UnsafeDrift};
+
         let Some(verdict) = cell.verdict else {
             return Self::Invalid;
         };
         match (verdict, cell.problems.first()) {
             (Verdict::Lapses, _) => Self::Lapses,
-            (
-                _,
-                Some(
-                    Problem::UnsafeDrift
-                    | Problem::Misread
-                    | Problem::UnfitFormat
-                    | Problem::NoRecovery,
-                ),
-            ) => Self::Broken,
+            (_, Some(UnsafeDrift | Misread | UnfitFormat | NoRecovery)) => Self::Broken,
             (Verdict::MayLapse, _) => Self::MayLapse,
             (_, Some(_)) => Self::AtRisk,
             (Verdict::Tight, None) => Self::Tight,
@@ -60,29 +53,17 @@ impl Rating {
         }
     }
 
-    const fn class(self) -> &'static str {
+    /// The CSS class, and the name in the legend.
+    const fn class_and_name(self) -> (&'static str, &'static str) {
         match self {
-            Self::Recommended => "sensible",
-            Self::Safe => "safe",
-            Self::Tight => "tight",
-            Self::AtRisk => "at-risk",
-            Self::MayLapse => "may-lapse",
-            Self::Lapses => "lapses",
-            Self::Broken => "broken",
-            Self::Invalid => "invalid",
-        }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Recommended => "Recommended",
-            Self::Safe => "Safe",
-            Self::Tight => "Tight",
-            Self::AtRisk => "At risk",
-            Self::MayLapse => "Leases may lapse",
-            Self::Lapses => "Leases lapse",
-            Self::Broken => "Not safe",
-            Self::Invalid => "Invalid",
+            Self::Recommended => ("sensible", "Recommended"),
+            Self::Safe => ("safe", "Safe"),
+            Self::Tight => ("tight", "Tight"),
+            Self::AtRisk => ("at-risk", "At risk"),
+            Self::MayLapse => ("may-lapse", "Leases may lapse"),
+            Self::Lapses => ("lapses", "Leases lapse"),
+            Self::Broken => ("broken", "Not safe"),
+            Self::Invalid => ("invalid", "Invalid"),
         }
     }
 
@@ -151,14 +132,13 @@ fn verdict(report: &SweepReport<'_>) -> (Banner, Vec<String>) {
         Outcome::Passed
     };
     let mut sentences = statements.sentences().map(str::to_owned);
+    let headline = sentences.next().unwrap_or_default();
+    let details = sentences.by_ref().take(problems.saturating_sub(1));
     let banner = Banner {
         id: "verdict",
         outcome,
-        headline: sentences.next().unwrap_or_default(),
-        details: sentences
-            .by_ref()
-            .take(problems.saturating_sub(1))
-            .collect(),
+        headline,
+        details: details.collect(),
     };
     (banner, sentences.collect())
 }
@@ -167,8 +147,9 @@ fn verdict(report: &SweepReport<'_>) -> (Banner, Vec<String>) {
 fn legend(sweep: &Sweep, cells: &[Cell]) -> Markup {
     let mut entries = Vec::new();
     for rating in cells.iter().map(Rating::of).collect::<BTreeSet<_>>() {
+        let (class, name) = rating.class_and_name();
         for meaning in rating.meanings(sweep, cells) {
-            entries.push((rating.class(), format!("{}: {meaning}.", rating.name())));
+            entries.push((class, format!("{name}: {meaning}.")));
         }
     }
     if cells.iter().any(is_recommended_despite_risk) {
@@ -309,16 +290,10 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> Markup {
         .collect();
     let title = "Stored bytes and the length of an outage";
     let caption = &caption(sweep);
-    let Some(plot) = scatter_plot(&series) else {
+    scatter_plot(title, caption, &series).unwrap_or_else(|| {
         let text = "No combination keeps its leases and serves all partitions after a crash.";
-        return section(title, caption, html! { p { (text) } });
-    };
-    let chart = Chart {
-        title,
-        caption,
-        ..plot
-    };
-    chart.render()
+        section(title, caption, html! { p { (text) } })
+    })
 }
 
 /// The section that lists the recommended combinations of settings.
@@ -390,22 +365,15 @@ fn settings(cell: &Cell) -> impl Iterator<Item = (String, String)> {
 
 /// A label, and all problems of a cell.
 fn describe_problems(cell: &Cell) -> (String, String) {
-    let texts: Vec<_> = cell
-        .problems
-        .iter()
-        .map(|problem| match (problem, &cell.exceeded_limit) {
-            (Problem::ExceededLimit, Some(crossing)) => {
-                format!("exceeds {}", describe_exceeded(crossing))
-            }
-            _ => problems::label(*problem).to_owned(),
-        })
-        .collect();
-    let text = if texts.is_empty() {
-        "none".to_owned()
-    } else {
-        texts.join("; ")
+    let describe = |problem: &Problem| match (problem, &cell.exceeded_limit) {
+        (Problem::ExceededLimit, Some(limit)) => format!("exceeds {}", describe_exceeded(limit)),
+        _ => problems::label(*problem).to_owned(),
     };
-    ("problems".to_owned(), text)
+    let mut texts: Vec<_> = cell.problems.iter().map(describe).collect();
+    if texts.is_empty() {
+        texts.push("none".to_owned());
+    }
+    ("problems".to_owned(), texts.join("; "))
 }
 
 /// The swept settings of one combination and its results, as pairs of a label and a formatted
@@ -433,12 +401,14 @@ fn describe(cell: &Cell) -> String {
         .into_iter()
         .chain(cell.verdict.map(|_| describe_problems(cell)))
         .map(|(name, value)| format!("{name}: {value}\n"));
-    lines.collect::<String>() + Rating::of(cell).name()
+    let (_, rating) = Rating::of(cell).class_and_name();
+    lines.collect::<String>() + rating
 }
 
 /// The CSS classes of a cell or a point.
 fn classes(cell: &Cell) -> String {
-    let mut classes = vec![Rating::of(cell).class()];
+    let (class, _) = Rating::of(cell).class_and_name();
+    let mut classes = vec![class];
     if is_recommended_despite_risk(cell) {
         classes.push("framed");
     }

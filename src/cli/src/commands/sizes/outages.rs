@@ -72,31 +72,24 @@ impl PageOutages<'_> {
         if outages.iter().any(|outage| outage.to.is_none()) {
             sentences.push("> marks an outage that has not ended.".to_owned());
         }
-        if outages
-            .iter()
-            .any(|outage| outage.at_least && outage.to.is_some())
-        {
+        let may_be_longer = |outage: &Outage| outage.at_least && outage.to.is_some();
+        if outages.iter().any(may_be_longer) {
             sentences.push("≥ marks an outage that may have been longer.".to_owned());
         }
         if outages.iter().any(|outage| !outage.is_measured) {
-            sentences.push(
-                "The times are estimates, because a driver can't see what its nodes serve."
-                    .to_owned(),
-            );
+            let text = "The times are estimates, because a driver can't see what its nodes serve.";
+            sentences.push(text.to_owned());
         }
         sentences.extend(self.list.note.clone());
         if self.list.deleted > 0 {
             let deleted = counted(self.list.deleted, "outage");
             sentences.push(format!("Not shown: {deleted}, either too old or damaged."));
         }
-        section("Outages", &sentences.join(" "), self.table())
+        let table = (!outages.is_empty()).then(|| self.table());
+        section("Outages", &sentences.join(" "), table.unwrap_or_default())
     }
 
-    /// Empty without outages.
     fn table(&self) -> Markup {
-        if self.list.outages.is_empty() {
-            return Markup::default();
-        }
         let header = [
             "#",
             "began (UTC)",

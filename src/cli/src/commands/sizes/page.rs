@@ -54,21 +54,16 @@ impl SizesPage<'_> {
             list,
             now: self.now.unwrap_or(axis.last),
         });
+        let outage_marks = outages.iter().flat_map(|list| list.marks(axis)).collect();
         let timeline = Timeline {
             axis,
             by: report.by,
-            outage_marks: outages
-                .as_ref()
-                .map(|outages| outages.marks(axis))
-                .unwrap_or_default(),
+            outage_marks,
         };
+        let [first, last] = [axis.first, axis.last].map(utc_seconds);
         let mut lines = vec![
             describe_stored(summary, "in all").replace('\n', ". ") + ".",
-            format!(
-                "The batches are from {} to {}. All times are UTC.",
-                utc_seconds(axis.first),
-                utc_seconds(axis.last)
-            ),
+            format!("The batches are from {first} to {last}. All times are UTC."),
         ];
         lines.extend(summary.largest.as_ref().map(peaks::describe_largest));
         lines.extend(peaks::describe_distribution(summary));
@@ -106,19 +101,14 @@ fn batch_chart(report: &SizeReport, timeline: &Timeline) -> Markup {
         let tooltip = format!("the mean batch has {}", size(mean));
         chart.add_bar(bucket, mean as f64, &tooltip);
     }
-    let others = report
-        .buckets
-        .iter()
-        .filter_map(|bucket| bucket.largest.as_ref());
+    let others = report.buckets.iter().flat_map(|bucket| &bucket.largest);
     let dots = others.map(|batch| ("dot", batch));
     for (class, batch) in dots.chain(largest.map(|batch| ("peak", batch))) {
         let tooltip = peaks::describe_largest(batch);
         chart.add_dot(class, batch.time, batch.record_bytes as f64, &tooltip);
     }
-    let caption = format!(
-        "{} Point at a dot to read why that batch was the largest.",
-        describe_widths(report)
-    );
+    let caption =
+        describe_widths(report) + " Point at a dot to read why that batch was the largest.";
     let legend = [
         ("peak", "The largest batch of all"),
         ("dot", "The largest batch of a bucket"),

@@ -11,31 +11,13 @@ const MINUTE_MS: u64 = 60 * SECOND_MS;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The distances between two ticks. Twice each distance below a day divides a day, so that a
-/// midnight is never one of the ticks whose label a narrow screen hides.
-const STEPS_MS: [u64; 22] = [
-    SECOND_MS,
-    2 * SECOND_MS,
-    5 * SECOND_MS,
-    10 * SECOND_MS,
-    15 * SECOND_MS,
-    30 * SECOND_MS,
-    MINUTE_MS,
-    2 * MINUTE_MS,
-    5 * MINUTE_MS,
-    10 * MINUTE_MS,
-    15 * MINUTE_MS,
-    30 * MINUTE_MS,
-    HOUR_MS,
-    2 * HOUR_MS,
-    3 * HOUR_MS,
-    6 * HOUR_MS,
-    12 * HOUR_MS,
-    DAY_MS,
-    2 * DAY_MS,
-    4 * DAY_MS,
-    7 * DAY_MS,
-    14 * DAY_MS,
+/// The distances between two ticks, as a unit and its multiples. Twice each distance below a day
+/// divides a day, so that a midnight is never one of the ticks whose label a narrow screen hides.
+const STEPS_MS: [(u64, &[u64]); 4] = [
+    (SECOND_MS, &[1, 2, 5, 10, 15, 30]),
+    (MINUTE_MS, &[1, 2, 5, 10, 15, 30]),
+    (HOUR_MS, &[1, 2, 3, 6, 12]),
+    (DAY_MS, &[1, 2, 4, 7, 14]),
 ];
 
 /// The most steps into which the ticks divide the axis. Every second label then fits on a phone.
@@ -86,6 +68,7 @@ impl TimeAxis {
         let shortest = self.length_ms().div_ceil(MAX_TIME_STEPS);
         let step = STEPS_MS
             .into_iter()
+            .flat_map(|(unit, multiples)| multiples.iter().map(move |multiple| multiple * unit))
             .find(|step| *step >= shortest)
             .unwrap_or_else(|| shortest.next_multiple_of(DAY_MS));
         let is_major = |time: &ClusterTime| time.millis().is_multiple_of(2 * step);

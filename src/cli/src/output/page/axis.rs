@@ -22,11 +22,8 @@ impl Axis {
         // Values within a thousandth count as equal, because a larger scale would only show the
         // rounding of the forecast.
         let is_close = min > max / 2.0 && max - min > max / 1000.0;
-        Some(Self::between(
-            if is_close { min } else { 0.0 },
-            max,
-            max_steps,
-        ))
+        let start = if is_close { min } else { 0.0 };
+        Some(Self::between(start, max, max_steps))
     }
 
     /// An axis that covers the values from `start` to `max`, in about `max_steps` steps or fewer.
@@ -54,10 +51,8 @@ impl Axis {
     pub(crate) fn label(&self, tick: f64, unit_size: f64, unit: &str) -> String {
         // The small addend keeps a step such as 0.1 from being taken for slightly less.
         let decimals = -((self.step / unit_size).log10() + 1e-9).floor();
-        format!(
-            "{} {unit}",
-            decimal(tick / unit_size, decimals.max(0.0) as usize)
-        )
+        let number = decimal(tick / unit_size, decimals.max(0.0) as usize);
+        format!("{number} {unit}")
     }
 
     /// The position of a value as a share of the axis, from 0 to 1.

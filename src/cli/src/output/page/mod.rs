@@ -12,6 +12,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use crate::output::printed_warnings;
 
 /// The page of `--html`.
+#[derive(Default)]
 pub(crate) struct Page<'a> {
     pub title: &'a str,
     pub banner: Option<Banner>,
