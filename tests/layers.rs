@@ -400,13 +400,7 @@ fn modules_import_only_from_lower_layers_and_never_each_other() {
         );
     }
     let mut found: Vec<String> = sources.iter().flat_map(violations).collect();
-    // The one known circle.
-    let is_known = |circle: &String| circle.starts_with("cli::") && circle.contains("::baseline");
-    found.extend(
-        circles(&sources)
-            .into_iter()
-            .filter(|circle| !is_known(circle)),
-    );
+    found.extend(circles(&sources));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
