@@ -17,11 +17,13 @@
 //! * [`warnings`] derives from the status what the terminal and the dashboard warn of;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
 //! * [`format_sampler`] measures the present leases in three formats;
-//! * [`node_client`] calls the HTTP API of nodes.
+//! * [`node_client`] calls the HTTP API of nodes, and [`api_client`] that of a driver, with the
+//!   [`owner_token`] that the driver has created for its user.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+pub mod api_client;
 pub mod clock;
 pub mod commands;
 mod commit_times;
@@ -40,6 +42,7 @@ mod missing_nodes;
 pub mod node_client;
 pub mod node_loads;
 mod outage_reporter;
+pub mod owner_token;
 mod recent_peak;
 pub mod recovery;
 mod sample_recorder;

@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold_daemon::api_client::server_url;
 use leasehold_embed::http_client::ServerUrl;
 use leasehold_import::RestApi;
 use leasehold_text::duration;
 
 use crate::args::password::{check_has_no_password, read_password};
-use crate::args::tls::{TlsFileArgs, server_url};
+use crate::args::tls::TlsFileArgs;
 use crate::output::CommandError;
 
 /// The address of a running cluster, and the credentials for it.

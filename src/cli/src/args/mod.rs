@@ -253,7 +253,7 @@ fn listen_error(requested: SocketAddr, error: &std::io::Error) -> CommandError {
     CommandError::Failed(format!("can't listen on {requested}: {error}{hint}"))
 }
 
-pub(crate) fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
+fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
     BearerTokens::load(file)
         .map_err(|error| CommandError::Usage(format!("can't read the token file {error}")))
 }

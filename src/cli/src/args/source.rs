@@ -6,43 +6,30 @@
 //! and leaves an *instance file* there with its URL. This module finds out which [`Source`] a
 //! command has: it connects to the instance if one runs, and otherwise opens the store itself.
 
-use std::fmt::Display;
-use std::fs;
-use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
+use leasehold_daemon::api_client::{Client, ClientError};
 use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
 use leasehold_daemon::server::api::leases::store_time;
 use leasehold_daemon::server::api::query::StoreQuery;
 use leasehold_daemon::server::extract::ApiError;
 use leasehold_daemon::store_client::OpenStore;
-use leasehold_embed::bearer::BearerTokens;
-use leasehold_embed::http_client::{
-    BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
-};
-use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{ClusterTime, as_millis};
-use leasehold_metadata::catalog::command::AdminError;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size, is_in_use};
-use leasehold_text::message::limit_to_one_entry;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use crate::args::read_token;
 use crate::args::shell::{DEFAULT_DATA, data_flag};
 use crate::args::store::EtcdSource;
-use crate::args::tls::{TlsFileArgs, TransportArgs, server_url};
-use crate::commands::service::owner_token;
-use crate::output::{CommandError, Context, warn};
+use crate::args::tls::{TlsFileArgs, TransportArgs};
+use crate::output::{CommandError, warn};
 use crate::signals::abort::Temporaries;
 
 /// Selects a data directory or an etcd.
@@ -96,7 +83,7 @@ impl Source {
     /// store, with the same code that the HTTP server uses.
     pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
         match self {
-            Self::Instance(client) => client.get_with(&query.path(), query),
+            Self::Instance(client) => Ok(client.get_with(&query.path(), query)?),
             Self::Store(store) => Ok(query.answer(&**store)?),
         }
     }
@@ -104,7 +91,7 @@ impl Source {
     /// The names of the cluster's nodes.
     pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
         match self {
-            Self::Instance(client) => client.nodes(),
+            Self::Instance(client) => Ok(client.nodes()?),
             Self::Store(store) => Ok(read_catalog(&**store)
                 .map_err(read_error)?
                 .map_or(Vec::new(), |catalog| catalog.members().names())),
@@ -248,7 +235,7 @@ impl InstanceArgs {
                 let why = "--url and --data both select an instance: give only one of them";
                 Err(CommandError::Usage(why.to_owned()))
             }
-            (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
+            (Some(url), token_file) => Ok(Some(Client::new(url, token_file, &self.tls.load()?)?)),
             (None, None) if self.tls.files()?.is_some() => {
                 let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --etcd-cacert";
                 Err(CommandError::Usage(why.to_owned()))
@@ -469,215 +456,12 @@ impl From<ApiError> for CommandError {
     }
 }
 
-/// The largest response that the client reads into memory. It is far above the size of any page of
-/// results.
-const MAX_RESPONSE_BYTES: u64 = 1 << 30;
-
-/// How long the client waits for the status line and the headers of a response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Time-out for the health check of an instance that may have ended.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// HTTP client for one running instance.
-#[derive(Clone, Debug)]
-pub(crate) struct Client {
-    /// The token that the user has given. The token that a driver has created is not kept here,
-    /// because it must not be sent to the nodes.
-    token: Option<BearerTokens>,
-    tls: Tls,
-    server: ServerUrl,
-    http: BlockingHttpClient,
-}
-
-/// The fields of `/v1/status` that commands read.
-#[derive(Deserialize)]
-pub(crate) struct StatusSummary {
-    #[serde(with = "as_millis")]
-    time: ClusterTime,
-    /// Number of partitions.
-    pub groups: u64,
-    nodes: Vec<NamedNode>,
-    pub compaction_warning: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct NamedNode {
-    name: NodeName,
-}
-
-impl Client {
-    /// `url` is a [`ServerUrl`], which has `https` if `tls` is enabled. Without `token_file`, the
-    /// client sends the token that a driver at this address has created for this user, if any.
-    pub(crate) fn new(
-        url: &str,
-        token_file: Option<&Path>,
-        tls: &Tls,
-    ) -> Result<Self, CommandError> {
-        let token = token_file.map(read_token).transpose()?;
-        let mut server = server_url(url, tls)?;
-        let mut sent_token = token.clone();
-        if token.is_none()
-            && !server.has_path()
-            && let Some(address) = server.socket_address()
-            && let Some(found) = owner_token::find(address)
-        {
-            sent_token = Some(found);
-            // `localhost` may lead to [::1] first, where another user can listen on the same port.
-            // With TLS, the certificate identifies the server.
-            if !server.is_https() {
-                server = ServerUrl::new(address, tls);
-            }
-        }
-        if sent_token.is_some() {
-            server.check_transport("token", tls)?;
-        }
-        let http = BlockingHttpClient::new(sent_token.as_ref(), tls, RESPONSE_TIMEOUT);
-        Ok(Self {
-            token,
-            tls: tls.clone(),
-            server,
-            http: http.map_err(|error| {
-                CommandError::with_context("can't start the async runtime", error)
-            })?,
-        })
-    }
-
-    pub(crate) fn url(&self) -> &str {
-        self.server.as_str()
-    }
-
-    pub(crate) fn tls(&self) -> &Tls {
-        &self.tls
-    }
-
-    /// A client with the same token and certificates, for the nodes of the instance.
-    pub(crate) fn async_client(&self) -> HttpClient {
-        HttpClient::new(self.token.as_ref(), &self.tls, RESPONSE_TIMEOUT)
-    }
-
-    /// Connects to the instance of an instance file. Fails if it does not answer; a response that
-    /// reports bad health is enough.
-    fn connect(instance: &Instance) -> Result<Self, String> {
-        let tls = instance.tls.as_ref().map(|files| Tls::load(files, false));
-        let tls = tls.transpose().map_err(|error| error.to_string())?;
-        // The URL is an address of this machine. If it has neither TLS nor a loopback address, the
-        // instance was started with --insecure-transport.
-        let tls = tls
-            .unwrap_or_default()
-            .for_own_server()
-            .with_insecure_transport();
-        let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
-        let mut client = client.map_err(CommandError::message)?;
-        client.http.set_instance_id(&instance.id);
-        let health = client.http.with_timeout(HEALTH_TIMEOUT);
-        match health.get(&client.server, "/healthz") {
-            Ok(_)
-            | Err(
-                HttpError::Refused(StatusCode::SERVICE_UNAVAILABLE, _)
-                | HttpError::Status(StatusCode::SERVICE_UNAVAILABLE),
-            ) => Ok(client),
-            Err(error) => Err(error.to_string()),
+impl From<ClientError> for CommandError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Options(why) => Self::Usage(why),
+            ClientError::Refused(status, detail) => ApiError::new(status, detail).into(),
+            error => Self::Failed(error.to_string()),
         }
     }
-
-    pub(crate) fn nodes(&self) -> Result<Vec<NodeName>, CommandError> {
-        let nodes = self.status()?.nodes.into_iter();
-        Ok(nodes.map(|node| node.name).collect())
-    }
-
-    pub(crate) fn status(&self) -> Result<StatusSummary, CommandError> {
-        self.get("/v1/status", &[])
-    }
-
-    /// Gets a JSON document.
-    pub(crate) fn get<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Result<T, CommandError> {
-        self.get_with(path, &query)
-    }
-
-    /// Gets a JSON document, with the fields of `query` as the parameters of the URL.
-    fn get_with<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-    ) -> Result<T, CommandError> {
-        let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
-        let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
-        let response =
-            self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
-        let body = self.read_body(response)?;
-        serde_json::from_slice(&body).map_err(|error| {
-            failed(&format!(
-                "this is not `leasehold run` or `leasehold driver` of this release: check that the URL is not \
-                 that of a node ({path}: {})",
-                limit_to_one_entry(&error.to_string())
-            ))
-        })
-    }
-
-    /// Gets a response of unlimited length.
-    pub(crate) fn stream(&self, path: &str) -> Result<impl BufRead + use<>, CommandError> {
-        Ok(BufReader::new(self.request(Method::GET, path)?))
-    }
-
-    /// Sends a request without a body.
-    pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
-        let is_command = method != Method::GET;
-        self.check(self.http.request(method, &self.server, path), is_command)
-    }
-
-    /// Sends a JSON document, and gets one.
-    pub(crate) fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T, CommandError> {
-        let body = serde_json::to_vec(body).context(self.url())?;
-        let response = self.check(self.http.post_json(&self.server, path, body), true)?;
-        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES))
-            .map_err(|error| self.outcome_unknown(&error))
-    }
-
-    fn check(
-        &self,
-        response: Result<BodyReader, HttpError>,
-        is_command: bool,
-    ) -> Result<BodyReader, CommandError> {
-        response.map_err(|error| match error.with_token_hint() {
-            HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
-            // The request changes the cluster, and a proxy may answer with a server error after it
-            // has passed the request on. So the change may have happened.
-            HttpError::Status(status) if is_command && status.is_server_error() => {
-                self.outcome_unknown(&format!("it answers {status}"))
-            }
-            HttpError::Unreachable(reason) if is_command => self.outcome_unknown(&reason),
-            error => CommandError::with_context(self.url(), error),
-        })
-    }
-
-    fn outcome_unknown(&self, reason: &dyn Display) -> CommandError {
-        let reason = limit_to_one_entry(&reason.to_string());
-        CommandError::with_context(self.url(), AdminError::outcome_unknown(&reason))
-    }
-
-    /// Reads a whole response.
-    pub(crate) fn read_body(&self, response: impl Read) -> Result<Vec<u8>, CommandError> {
-        let mut body = Vec::new();
-        let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut body);
-        if read.context(self.url())? as u64 > MAX_RESPONSE_BYTES {
-            let why = format!("the response has more than {MAX_RESPONSE_BYTES} bytes");
-            return Err(CommandError::with_context(self.url(), why));
-        }
-        Ok(body)
-    }
-}
-
-/// Escapes a text for the path of a URL.
-pub(crate) fn percent_encode(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use leasehold_embed::http_client::{PlainTextError, ServerUrl, ServerUrlError};
+use leasehold_embed::http_client::PlainTextError;
 use leasehold_embed::tls::{Tls, TlsError, TlsFiles};
 
 use crate::output::CommandError;
@@ -118,17 +118,4 @@ impl From<PlainTextError> for CommandError {
     fn from(error: PlainTextError) -> Self {
         Self::Usage(error.to_string())
     }
-}
-
-/// Parses the URL of a server to connect to. Its scheme must match `tls`.
-pub(crate) fn server_url(text: &str, tls: &Tls) -> Result<ServerUrl, CommandError> {
-    let url: ServerUrl = text
-        .parse()
-        .map_err(|error: ServerUrlError| CommandError::Usage(error.to_string()))?;
-    let why = match (url.is_https(), tls.is_enabled()) {
-        (true, false) => "requires --trusted-ca-file, to verify the server with",
-        (false, true) => "is not encrypted: use https://, or remove the flags for TLS",
-        _ => return Ok(url),
-    };
-    Err(CommandError::Usage(format!("{url} {why}")))
 }

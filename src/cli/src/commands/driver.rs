@@ -12,6 +12,7 @@ use leasehold_daemon::driver::DriverRuntime;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
+use leasehold_daemon::owner_token::OwnerFiles;
 use leasehold_daemon::state_machine::StateMachine;
 use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
@@ -25,7 +26,6 @@ use leasehold_text::duration;
 use crate::args::ProtocolArgs;
 use crate::args::shell::flag;
 use crate::args::user_settings::UserSettings;
-use crate::commands::service::owner_token::OwnerFiles;
 use crate::commands::service::{
     ServiceArgs, ServiceContext, check_new_cluster, check_real_settings,
 };

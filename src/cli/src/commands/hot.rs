@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold_daemon::api_client::Client;
 use leasehold_daemon::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, Window,
 };
@@ -23,7 +24,7 @@ use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
 use serde::Serialize;
 
 use crate::args::input_file::Input;
-use crate::args::source::{Client, InstanceArgs};
+use crate::args::source::InstanceArgs;
 use crate::output::live::exit_on_signal;
 use crate::output::{
     CommandError, Context, Table, count, counted, decimal, print_message, print_with,
@@ -151,14 +152,10 @@ impl Hot {
         let top = self.top.to_string();
         let parts = self.parts.to_string();
         let parts = ("parts", &*parts);
-        match self.table {
-            Some(table) => client
-                .get(&format!("/v1/hot/{table}"), &[parts])
-                .map(HotResponse::One),
-            None => client
-                .get("/v1/hot", &[("top", &top), parts])
-                .map(HotResponse::All),
-        }
+        Ok(match self.table {
+            Some(table) => HotResponse::One(client.get(&format!("/v1/hot/{table}"), &[parts])?),
+            None => HotResponse::All(client.get("/v1/hot", &[("top", &top), parts])?),
+        })
     }
 
     fn print(&self, response: &HotResponse) -> Result<(), CommandError> {

@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal, Write};
 use std::num::NonZero;
 
 use clap::Args;
+use leasehold_daemon::api_client::Client;
 use leasehold_daemon::live_event::LeaseInfo;
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
 use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
@@ -21,7 +22,7 @@ use serde::Deserialize;
 
 use crate::args::input_file::read_line;
 use crate::args::parse_revision;
-use crate::args::source::{Client, Source, SourceArgs};
+use crate::args::source::{Source, SourceArgs};
 use crate::commands::records::warn_of_doubt;
 use crate::output::live::exit_on_signal;
 use crate::output::{
@@ -90,7 +91,7 @@ impl Leases {
         let holder = self.holder.as_deref();
         if self.watch {
             let client = self.source.instance()?;
-            self.check_holder(|| client.nodes())?;
+            self.check_holder(|| Ok(client.nodes()?))?;
             return self.follow(&client);
         }
         let source = self.source.open()?;

@@ -7,6 +7,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::Args;
+use leasehold_daemon::api_client::server_url;
 use leasehold_daemon::server::node::{NodeService, serve};
 use leasehold_embed::NodeError;
 use leasehold_embed::embedded::{EmbeddedNode, NodeOptions, SidecarOptions};
@@ -15,7 +16,7 @@ use leasehold_embed::health_check::HealthCheck;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::identity::ClusterId;
 
-use crate::args::tls::{TlsArgs, server_url};
+use crate::args::tls::TlsArgs;
 use crate::args::{self, ProtocolArgs};
 use crate::output::live::{self, LogArgs};
 use crate::output::{CommandError, count, counted, print_message};

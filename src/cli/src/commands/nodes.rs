@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
+use leasehold_daemon::api_client::Client;
 use leasehold_daemon::server::api;
 use leasehold_daemon::status::{NodeState, NodeStatus};
 use leasehold_embed::clock::monotonic;
@@ -19,7 +19,7 @@ use leasehold_metadata::catalog::settings::{BalancePolicy, ClusterSettings};
 use leasehold_text::duration;
 
 use crate::args::parse_name;
-use crate::args::source::{Client, InstanceArgs, percent_encode};
+use crate::args::source::InstanceArgs;
 use crate::output::live::progress_bar;
 use crate::output::{
     CommandError, StatusLineGuard, Table, count, counted, decimal, escape_control, print_message,
@@ -144,15 +144,7 @@ impl Nodes {
 
 impl Change {
     fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
-        let name = percent_encode(&self.name);
-        let (method, path) = match command {
-            NodeCommand::Drain | NodeCommand::Resume => {
-                (Method::POST, format!("/v1/nodes/{name}/{command}"))
-            }
-            NodeCommand::Add => (Method::PUT, format!("/v1/nodes/{name}")),
-            NodeCommand::Remove => (Method::DELETE, format!("/v1/nodes/{name}")),
-        };
-        client.request(method, &path)?;
+        client.change_node(&self.name, command)?;
         let (text, nodes) = if self.no_wait {
             (
                 format!(
@@ -189,9 +181,9 @@ impl Change {
             max_idle: MAX_IDLE_INTERVALS * settings.timings.lease_interval,
             last_change: None,
         };
-        let add_hint = |error: CommandError| {
+        let add_hint = |error| {
             let hint = "The change is stored, and continues when a driver runs";
-            CommandError::Failed(format!("{}. {hint}", error.message()))
+            CommandError::Failed(format!("{error}. {hint}"))
         };
         let started = monotonic();
         let bar = progress_bar("{wide_msg}");

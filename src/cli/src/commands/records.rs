@@ -5,6 +5,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 
+use leasehold_daemon::api_client::Client;
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
 use leasehold_format::codec::is_delta;
 use leasehold_format::codec::record::decode_record;
@@ -13,7 +14,7 @@ use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
 
 use crate::args::input_file::read_line;
-use crate::args::source::{Client, Source, open_data, read_error};
+use crate::args::source::{Source, open_data, read_error};
 use crate::output::{CommandError, Context, print_with, warn};
 
 /// The last snapshot or delta that was stored at or before a given revision.

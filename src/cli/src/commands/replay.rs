@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use leasehold_daemon::api_client::Client;
 use leasehold_daemon::server::api::{ExchangeStatus, PeerEntry, Tables};
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
@@ -25,7 +26,6 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::args::input_file::Input;
-use crate::args::source::Client;
 use crate::args::tls::TlsFileArgs;
 use crate::args::{ProtocolArgs, name_parser};
 use crate::output::live::progress_bar;

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use leasehold_daemon::api_client::Client;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
@@ -20,7 +21,7 @@ use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_stores::backup::BackupReader;
 use serde_json::Value;
 
-use crate::args::source::{Client, Source, connect_or_open};
+use crate::args::source::{Source, connect_or_open};
 use crate::args::tls::TlsFileArgs;
 use crate::commands::records::warn_of_doubt;
 use crate::output::{

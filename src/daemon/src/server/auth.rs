@@ -12,7 +12,6 @@
 //!   web page could use it through a DNS name that resolves to 127.0.0.1 (DNS rebinding). A server
 //!   with credentials accepts any host, because such a page has no token.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +30,7 @@ use subtle::ConstantTimeEq;
 use tokio_stream::{Stream, StreamExt};
 use tracing::{Instrument, Span, debug, field, info, info_span};
 
+use crate::owner_token::OwnerToken;
 use crate::server::extract::{ApiError, PeerAddress};
 use crate::server::origin::{is_forwarded, is_local, is_same_origin};
 use crate::server::peer_user::PeerUser;
@@ -59,15 +59,6 @@ pub struct Access {
     pub is_real: bool,
     /// The id in the instance file of this process. A request that names another id is refused.
     pub instance_id: Option<String>,
-}
-
-/// An admin token that a driver has created, in a file that only its user can read.
-#[derive(Clone, Debug)]
-pub struct OwnerToken {
-    /// The absolute path of the file.
-    pub file: PathBuf,
-    /// The present contents of the file.
-    pub tokens: BearerTokens,
 }
 
 /// Time between two checks of the credentials of a connection that stays open.

@@ -4,7 +4,6 @@
 //! command recovers its state from the store, and [`ServiceContext::run`] then runs the event loop
 //! and the HTTP server until the end.
 
-pub(crate) mod owner_token;
 pub(crate) mod text;
 
 use std::path::{Path, PathBuf};

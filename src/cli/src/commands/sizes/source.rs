@@ -64,7 +64,7 @@ impl Source {
     /// The size of the latest batch in each format.
     pub(super) fn format_sizes(&self) -> Result<Formats, CommandError> {
         match self {
-            Self::Instance(client) => client.get("/v1/formats", &[]),
+            Self::Instance(client) => Ok(client.get("/v1/formats", &[])?),
             Self::Store(store) => Ok(match records::read(&**store, None).map_err(read_error)? {
                 Some(state) => Formats::of(state.revision, state.batch()),
                 None => Formats::of(0, &LeaseBatch::default()),

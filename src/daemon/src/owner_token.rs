@@ -14,7 +14,6 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use leasehold_daemon::server::auth::OwnerToken;
 use leasehold_embed::bearer::{BearerTokens, random_token};
 use leasehold_embed::http_client::ServerUrl;
 use leasehold_embed::sockets::host_name;
@@ -24,8 +23,17 @@ use maud::{DOCTYPE, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tempfile::NamedTempFile;
 
+/// An admin token that a driver has created, in a file that only its user can read.
+#[derive(Clone, Debug)]
+pub struct OwnerToken {
+    /// The absolute path of the file.
+    pub file: PathBuf,
+    /// The present contents of the file.
+    pub tokens: BearerTokens,
+}
+
 /// The token file and the page of a running driver. They are removed on drop.
-pub(crate) struct OwnerFiles {
+pub struct OwnerFiles {
     token: PathBuf,
     page: PathBuf,
     /// The [`file_id`] of the page.
@@ -38,7 +46,7 @@ pub(crate) struct OwnerFiles {
 impl OwnerFiles {
     /// Creates the files for the driver that listens at `url`. A service often has no home
     /// directory, so the next choices are the data directory and a temporary directory.
-    pub(crate) fn create(url: &str, data: Option<&Path>) -> io::Result<(Self, OwnerToken)> {
+    pub fn create(url: &str, data: Option<&Path>) -> io::Result<(Self, OwnerToken)> {
         let server: ServerUrl = url.parse().map_err(io::Error::other)?;
         let address = server.socket_address();
         let files = address
@@ -93,7 +101,7 @@ impl OwnerFiles {
     }
 
     /// The lines that tell the user where the files are.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
             .remove(b'/')
             .remove(b':')
