@@ -19,6 +19,9 @@
 //! * [`format_sampler`] measures the present leases in three formats;
 //! * [`node_client`] calls the HTTP API of nodes, and [`api_client`] that of a driver, with the
 //!   [`owner_token`] that the driver has created for its user.
+//!
+//! [`restore`] has the steps of `leasehold restore`. Like an import, it builds its store in a new
+//! [`data_directory`], and lists that among the [`temporaries`] that a signal removes.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -28,6 +31,7 @@ pub mod clock;
 pub mod commands;
 mod commit_times;
 mod compaction_monitor;
+pub mod data_directory;
 pub mod driver;
 pub mod environment;
 mod error;
@@ -45,12 +49,14 @@ mod outage_reporter;
 pub mod owner_token;
 mod recent_peak;
 pub mod recovery;
+pub mod restore;
 mod sample_recorder;
 pub mod server;
 pub mod settings;
 pub mod state_machine;
 pub mod status;
 pub mod store_client;
+pub mod temporaries;
 mod timeline;
 pub mod view;
 mod view_updater;

@@ -115,7 +115,7 @@ pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
 ///
 /// # Errors
 /// If the permissions can't be changed.
-pub fn close_to_other_users(data: &Path) -> io::Result<()> {
+pub(crate) fn close_to_other_users(data: &Path) -> io::Result<()> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;

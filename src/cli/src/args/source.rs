@@ -14,11 +14,13 @@ use std::{fs, io};
 use clap::Args;
 use hyper::StatusCode;
 use leasehold_daemon::api_client::{Client, ClientError};
+use leasehold_daemon::data_directory::ensure_restored;
 use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
 use leasehold_daemon::server::api::leases::store_time;
 use leasehold_daemon::server::api::query::StoreQuery;
 use leasehold_daemon::server::extract::ApiError;
 use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::temporaries::Temporaries;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::ReadError;
@@ -30,7 +32,6 @@ use crate::args::shell::{DEFAULT_DATA, data_flag};
 use crate::args::store::EtcdSource;
 use crate::args::tls::{TlsFileArgs, TransportArgs};
 use crate::output::{CommandError, warn};
-use crate::signals::abort::Temporaries;
 
 /// Selects a data directory or an etcd.
 #[derive(Debug, Args)]
@@ -151,10 +152,11 @@ impl SourceArgs {
     /// The etcd or the data directory, for a command that writes to it.
     pub(crate) fn store_kind(&self) -> Result<StoreKind, CommandError> {
         let data = &self.instance.data;
-        self.etcd.kind(self.instance.tls.transport)?.map_or_else(
-            || ensure_restored(data).map(|()| StoreKind::Sled(data.clone())),
-            Ok,
-        )
+        if let Some(etcd) = self.etcd.kind(self.instance.tls.transport)? {
+            return Ok(etcd);
+        }
+        ensure_restored(data)?;
+        Ok(StoreKind::Sled(data.clone()))
     }
 
     /// Connects to the instance of `--url` or the one that runs on the data directory. If there is
@@ -365,7 +367,7 @@ pub(crate) fn open_directory(
     let opened =
         SledStore::open_to_read_guarded(store_path(data), options, Temporaries::lock, register);
     if opened.is_err() {
-        ensure_restored(data)?;
+        ensure_restored(data).map_err(CommandError::from)?;
     }
     let why = match (opened, instance) {
         (Ok(store), _) => return Ok(Arc::new(store)),
@@ -384,23 +386,6 @@ pub(crate) fn open_directory(
         (Err(error), _) => error.to_string(),
     };
     Err(CommandError::Failed(why).into())
-}
-
-/// Prefix of the temporary directory in which `restore` and `import` build a store, before they
-/// give it its final name.
-pub(crate) const TEMP_PREFIX: &str = ".restoring-";
-
-/// Fails if a data directory has an unfinished restore or import instead of a store.
-pub(crate) fn ensure_restored(data: &Path) -> Result<(), CommandError> {
-    let mut entries = fs::read_dir(data).into_iter().flatten().flatten();
-    let is_temporary =
-        |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
-    if store_path(data).exists() || !entries.any(is_temporary) {
-        return Ok(());
-    }
-    let why = "the directory contains an unfinished restore or import: if that has ended, repeat \
-               it, or choose another directory with --data";
-    Err(CommandError::with_context(data.display(), why))
 }
 
 /// Whether a directory has no files, or does not exist.

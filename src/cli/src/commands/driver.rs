@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::data_directory::close_store_to_other_users;
 use leasehold_daemon::driver::DriverRuntime;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::node_client::NodeDirectory;
@@ -29,7 +30,6 @@ use crate::args::user_settings::UserSettings;
 use crate::commands::service::{
     ServiceArgs, ServiceContext, check_new_cluster, check_real_settings,
 };
-use crate::output::file::close_store_to_other_users;
 use crate::output::repeated_warnings::RepeatedWarnings;
 use crate::output::{CommandError, counted, print_message, warn};
 
@@ -214,7 +214,7 @@ impl DriverArgs {
         context.access.is_real = true;
         let data = self.service.directory();
         if let Some(data) = data {
-            close_store_to_other_users(data, data);
+            close_store_to_other_users(data, data, warn);
         }
         if context.access.admin_tokens.is_some() {
             return None;

@@ -11,7 +11,7 @@ use clap::Args;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
-use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS, LongestLeaseTooShort};
+use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS};
 
 use crate::args::input_file::read_line;
 use crate::output::{CommandError, Context, wrapped_text};
@@ -69,12 +69,6 @@ pub(crate) fn describe_known_nodes(
     Some(format!(
         "{text}\n  leasehold nodes remove NAME --url DRIVER"
     ))
-}
-
-impl From<LongestLeaseTooShort> for CommandError {
-    fn from(error: LongestLeaseTooShort) -> Self {
-        Self::Usage(error.to_string())
-    }
 }
 
 fn parse_lease_interval(text: &str) -> Result<Duration, String> {

@@ -10,6 +10,7 @@ use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use leasehold_daemon::data_directory::NewDataDirectory;
 use leasehold_format::codec::naive_size;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
@@ -26,7 +27,6 @@ use crate::args::ignite::IgniteArgs;
 use crate::args::input_file::{Input, Payload, check_doubt};
 use crate::args::lease_file::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::args::shell;
-use crate::commands::backup::NewDataDirectory;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, bytes, count, counted, live, short_duration,
     utc_seconds,
@@ -128,7 +128,7 @@ impl Import {
             }
             importer.finish()?
         };
-        directory.finish()?;
+        directory.finish(output::warn)?;
         self.age.warn_if_unused(summary.assumed_starts);
         let data = self.data.display().to_string();
         if !self.json {

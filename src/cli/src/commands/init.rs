@@ -12,6 +12,8 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::data_directory::check_outside_store;
+use leasehold_daemon::data_directory::close_store_to_other_users;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::{self, StoreKind, store_path};
 use leasehold_format::model::identity::ClusterId;
@@ -23,7 +25,6 @@ use crate::args::source::SourceArgs;
 use crate::args::user_settings::UserSettings;
 use crate::commands::generation::{GenerationArgs, ask_drivers_stopped, describe_known_nodes};
 use crate::commands::service::{check_new_cluster, check_real_settings};
-use crate::output::file::{self, close_store_to_other_users};
 use crate::output::stored_text::describe_storage;
 use crate::output::{self, CommandError, counted};
 
@@ -158,7 +159,7 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
         _ => None,
     };
     if let Some(data) = new_data {
-        file::check_outside_store(data)?;
+        check_outside_store(data)?;
     }
     let _directories = new_data.map(recovery::create_directory).transpose()?;
     let remove_new_store = || {
@@ -176,7 +177,7 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
         }
     })?;
     if let Some(data) = new_data {
-        close_store_to_other_users(data, data);
+        close_store_to_other_users(data, data, output::warn);
     }
     let is_unused = open.store.revision()? == 0;
     let result = initialize(&*open.store, open.is_shared, request, &SystemEnvironment);

@@ -20,6 +20,7 @@ pub(crate) mod outages;
 pub(crate) mod plan;
 pub(crate) mod records;
 pub(crate) mod replay;
+pub(crate) mod restore;
 pub(crate) mod run;
 pub(crate) mod scenarios;
 pub(crate) mod service;

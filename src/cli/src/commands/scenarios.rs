@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
+use leasehold_daemon::data_directory::check_outside_store;
 use leasehold_format::model::ids::shorten;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{FileError, Scenario, SettingsFile, Source, did_you_mean};
@@ -41,7 +42,7 @@ impl Scenarios {
         let known: Vec<_> = known.collect::<Result<_, CommandError>>()?;
         if self.json {
             let rows = known.iter().map(|(name, scenario)| to_json(name, scenario));
-            return output::print_json(&rows.collect());
+            return output::print_json(&rows.collect::<Vec<_>>());
         }
         output::print(&to_text(&known))
     }
@@ -227,7 +228,7 @@ impl Manual {
         let Some(directory) = &self.directory else {
             return output::print(&String::from_utf8_lossy(&page(program)?.1));
         };
-        file::check_outside_store(directory)?;
+        check_outside_store(directory)?;
         let _created = NewDirectories::create(directory).context(directory.display())?;
         let commands: Vec<_> = program.get_subcommands().cloned().collect();
         for command in [program].into_iter().chain(commands) {

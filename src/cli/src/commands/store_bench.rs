@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::data_directory::check_outside_store;
 use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::time::{DurationExt, as_micros};
@@ -24,8 +25,8 @@ use serde_json::{Value, json};
 
 use crate::args::store::BenchTarget;
 use crate::output::{
-    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, file, live, paragraph,
-    print, print_json, print_message, short_duration, warn,
+    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, live, paragraph, print,
+    print_json, print_message, short_duration, warn,
 };
 use crate::signals::{EndSignal, Signals};
 
@@ -149,7 +150,7 @@ impl StoreBench {
         stop: &OnceLock<EndSignal>,
     ) -> Result<Result<Cost, RenewalError>, CommandError> {
         let parent = self.dir.as_deref().unwrap_or(Path::new("."));
-        file::check_outside_store(parent)?;
+        check_outside_store(parent)?;
         let directory = TemporaryDirectory::create_in(parent, "leasehold-bench-");
         let directory = directory.map_err(|error| {
             let parent = parent.display();

@@ -5,25 +5,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use leasehold_daemon::recovery::{INSTANCE_FILE, close_to_other_users, store_path};
+use leasehold_daemon::data_directory::{PathError, check_outside_store};
+use leasehold_daemon::temporaries::Temporaries;
 use leasehold_stores::atomic_file::{AtomicFile, Readers};
-use leasehold_stores::files::{directory_of, is_same_file, link_chain};
+use leasehold_stores::files::{directory_of, is_same_file};
 use leasehold_stores::links::check_symlink;
-use leasehold_stores::sled::{is_database_file, is_store};
 
-use crate::output::{CommandError, Context, warn};
-use crate::signals::abort::Temporaries;
-
-/// Makes the store in the directory `data` private, or warns if its file system does not allow
-/// that. The warning calls the directory `name`.
-pub(crate) fn close_store_to_other_users(data: &Path, name: &Path) {
-    if let Err(error) = close_to_other_users(data) {
-        warn(format!(
-            "other users may be able to read the store in {}: {error}. Restrict it with chmod",
-            name.display()
-        ));
-    }
-}
+use crate::output::{CommandError, Context};
 
 /// Checks that an output can be written, before the work that fills it. `others` are the other
 /// files of the command.
@@ -88,31 +76,6 @@ pub(crate) fn create(path: &Path, readers: Readers) -> io::Result<AtomicFile> {
     Ok(file)
 }
 
-/// Refuses a file or a directory that is in a store or would be created there, and the instance
-/// file of a data directory.
-pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
-    // Check every step of a chain of symbolic links, not only its target, because a store's `db`
-    // file can itself be a link to another disk.
-    if is_database_file(path) || link_chain(path).any(|path| belongs_to_store(&path)) {
-        return Err(CommandError::Usage(format!(
-            "{} belongs to a store.\nWriting there could destroy the store: choose another place",
-            path.display()
-        )));
-    }
-    Ok(())
-}
-
-fn belongs_to_store(path: &Path) -> bool {
-    if path.ends_with(INSTANCE_FILE) && is_store(&store_path(directory_of(path))) {
-        return true;
-    }
-    let path = Path::new(".").join(path);
-    path.ancestors()
-        .find(|ancestor| ancestor.is_dir())
-        .and_then(|directory| fs::canonicalize(directory).ok())
-        .is_some_and(|directory| directory.ancestors().any(is_store))
-}
-
 /// Whether a path is `-`, or another name for the place to which standard output goes.
 pub(crate) fn is_stdout(file: &Path) -> bool {
     file == Path::new("-") || shares_stream(file, "/dev/stdout")
@@ -135,4 +98,13 @@ pub(crate) fn already_exists(file: &Path) -> CommandError {
         file.display(),
         "the file exists already: choose another, or replace it with --force",
     )
+}
+
+impl From<PathError> for CommandError {
+    fn from(error: PathError) -> Self {
+        match error {
+            PathError::InStore(_) => Self::Usage(error.to_string()),
+            PathError::Directory(..) => Self::Failed(error.to_string()),
+        }
+    }
 }

@@ -39,7 +39,6 @@ use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
 pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_message, wrapped_text};
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::signals::EndSignal;
 
@@ -302,8 +301,11 @@ pub(crate) fn print(text: &str) -> Result<(), CommandError> {
 }
 
 /// Writes an indented JSON document to standard output.
-pub(crate) fn print_json(document: &Value) -> Result<(), CommandError> {
-    print(&format!("{document:#}\n"))
+pub(crate) fn print_json(document: &impl Serialize) -> Result<(), CommandError> {
+    print_with(|out| {
+        serde_json::to_writer_pretty(&mut *out, document)?;
+        writeln!(out)
+    })
 }
 
 pub(crate) fn stdout_is_terminal() -> bool {

@@ -15,6 +15,8 @@ use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::commands::{self, Command, CommandQueue};
+use leasehold_daemon::data_directory::check_outside_store;
+use leasehold_daemon::data_directory::ensure_restored;
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::format_sampler::FormatSampler;
 use leasehold_daemon::recovery::{self, Instance, StoreKind, store_path};
@@ -39,14 +41,13 @@ use tracing::info;
 
 use crate::args::AccessArgs;
 use crate::args::shell::DEFAULT_DATA;
-use crate::args::source::ensure_restored;
 use crate::args::store::StoreArgs;
 use crate::args::user_settings::UserSettings;
 use crate::commands::run::continuation::Position;
 use crate::commands::service::text::Caveats;
 use crate::output::live::{self, LogArgs};
 use crate::output::repeated_warnings::RepeatedWarnings;
-use crate::output::{CommandError, Context, file, print_message};
+use crate::output::{CommandError, Context, print_message};
 use crate::signals::Signals;
 
 /// Flags of `run` and `driver`.
@@ -104,7 +105,7 @@ impl ServiceArgs {
         let (runtime, signals) = live::start_runtime(2)?;
         let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
         if let Some(data) = self.directory() {
-            file::check_outside_store(data)?;
+            check_outside_store(data)?;
             ensure_restored(data)?;
         }
         let store = open_without_connecting(&kind, speed)?;
