@@ -25,6 +25,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("sim::plan", 2),
     ("daemon", 0),
     ("daemon::server", 1),
+    ("daemon::launch", 2),
 ];
 
 /// The protocol and its simulated surroundings. Their code must give the same trace for the same

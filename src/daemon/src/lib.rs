@@ -7,7 +7,7 @@
 //!
 //! Begin at [`event_loop`], then read [`driver`], the state machine of `leasehold driver`.
 //!
-//! * [`recovery`] opens the store;
+//! * [`recovery`] opens the store, and [`launch`] starts a real driver on it;
 //! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state
 //!   machine reports;
 //! * `view_updater`, `event_log.rs` and `outage_reporter.rs` write these reports into the [`view`],
@@ -40,6 +40,7 @@ mod event_log;
 pub mod event_loop;
 pub mod format_sampler;
 pub mod history_pins;
+pub mod launch;
 pub mod live_event;
 mod metrics;
 mod missing_nodes;

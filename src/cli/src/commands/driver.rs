@@ -1,27 +1,23 @@
 //! `leasehold driver`: one placement driver of a cluster of real processes.
 //!
-//! The command opens the store, waits until it contains a cluster, and recovers the driver's state
-//! from it. It then runs the event loop and the HTTP server through `service.rs`, which it shares
-//! with `run`. The rules for granting and renewing leases are in the driver crate.
+//! The command opens the store, and waits until it contains a cluster. `daemon/launch.rs` has the
+//! steps of that start. The command then runs the event loop and the HTTP server through
+//! [`service`](crate::commands::service), which it shares with `run`. The rules for granting and
+//! renewing leases are in the driver crate.
 
 use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::data_directory::close_store_to_other_users;
-use leasehold_daemon::driver::DriverRuntime;
-use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_daemon::node_client::NodeDirectory;
-use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
+use leasehold_daemon::launch::{DriverLaunch, LaunchError, statistics_poller};
 use leasehold_daemon::owner_token::OwnerFiles;
 use leasehold_daemon::state_machine::StateMachine;
-use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::setting::Scope;
 use leasehold_metadata::config::{ClusterConfig, Surroundings};
-use leasehold_metadata::start::{
-    InitRequest, StartError, find_cluster, initialize, plan_driver, start_driver,
-};
+use leasehold_metadata::start::StartError;
 use leasehold_text::duration;
 
 use crate::args::ProtocolArgs;
@@ -96,115 +92,93 @@ impl DriverArgs {
             check_new_cluster(&given, Surroundings::REAL)
         })?;
         let owner_files = self.close_to_strangers(&mut context);
-        let print_owner_files = || {
-            if let Some(files) = &owner_files {
-                print_message(&files.describe());
-            }
-        };
         let _instance_file = self.service.write_instance_file(&mut context)?;
-        let is_shared = context.store.is_shared;
-        if is_in_memory {
-            let request = InitRequest {
-                settings: given.settings.config_values(),
-                ..InitRequest::default()
-            };
-            initialize(
-                &*context.store.store,
-                is_shared,
-                &request,
-                &SystemEnvironment,
-            )?;
-        }
-        match find_cluster(&*context.store.store) {
-            // The store has no usable cluster yet, so wait for one. That includes an unreadable
-            // cluster record in a shared store (etcd), because another driver may repair it,
-            // and an etcd that is unavailable.
-            Err(error)
-                if matches!(error, StartError::Refused(_))
-                    || (is_shared && matches!(error, StartError::Record(_)))
-                    || (is_shared && error.is_temporary()) =>
-            {
-                print_message(&format!("listening on {}", context.url));
-                print_owner_files();
-                warn(format!(
-                    "the driver waits, because {error}. Its store is {}",
-                    context.store_kind
-                ));
-                if !context.wait_for_cluster(error.to_string(), self.run_for)? {
+        let launch = DriverLaunch {
+            settings: &given.settings,
+            cluster_id: self.cluster_id,
+            is_in_memory,
+        };
+        match launch.find_cluster(&context.store) {
+            Ok(()) => {
+                context = context.reclaim_space(REAL_TIME, |store| {
+                    launch.plan(store).map_err(|error| given.start_error(error))
+                })?;
+            }
+            Err(LaunchError::NotYet(reason)) => {
+                let note = format!(". Its store is {}", context.store_kind);
+                if !self.wait(&mut context, &reason, &note, owner_files.as_ref())? {
                     return Ok(());
                 }
             }
-            Err(error) => return Err(error.into()),
-            Ok(()) => {
-                context = context.reclaim_space(REAL_TIME, |store| {
-                    plan_driver(store, &given.settings, self.cluster_id, &SystemEnvironment)
-                        .map_err(|error| given.start_error(error))
-                })?;
-            }
+            Err(LaunchError::Failed(error)) => return Err(error.into()),
         }
-        let mut started = loop {
-            match start_driver(
-                &*context.store.store,
-                is_shared,
-                &given.settings,
-                self.cluster_id,
-                &SystemEnvironment,
-            ) {
-                Err(error) if is_shared && error.is_temporary() => {
-                    print_message(&format!("listening on {}", context.url));
-                    warn(format!("the driver waits, because {error}"));
-                    if !context.wait_for_cluster(error.to_string(), self.run_for)? {
+        let started = loop {
+            match launch.start(&context.store) {
+                Ok(started) => break started,
+                Err(LaunchError::NotYet(reason)) => {
+                    if !self.wait(&mut context, &reason, "", None)? {
                         return Ok(());
                     }
                 }
-                started => break started.map_err(|error| given.start_error(error))?,
+                Err(LaunchError::Failed(error)) => return Err(given.start_error(error)),
             }
         };
         for note in &started.notes {
             print_message(note);
         }
-        let cluster = started.catalog.record().identity.id;
-        let exchange = &mut started.config.exchange;
-        let versions = self.protocol.versions(exchange.versions());
-        exchange.min_version = versions.min;
-        exchange.max_version = versions.max;
-        let recovered =
-            DriverRuntime::recover(started, self.protocol.host(), is_shared, is_in_memory);
-        let catalog = recovered.machine.catalog();
-        let settings = catalog.settings();
+        let versions = self.protocol.versions(started.config.exchange.versions());
+        let recovered = launch.recover(&context.store, started, self.protocol.host(), versions);
+        self.print_banner(
+            recovered.machine.catalog(),
+            &context.url,
+            owner_files.as_ref(),
+        );
+        let (event_loop, view) =
+            self.service
+                .event_loop(&context, recovered, "driver", REAL_TIME, self.run_for)?;
+        let commands = context.command_queue.clone();
+        let poller = statistics_poller(view.clone(), commands, &context.access, versions);
+        context.runtime.spawn(poller.run());
+        // A real driver logs every warning, even a repeated one, so it passes a `RepeatedWarnings`
+        // that counts nothing.
+        context.run(event_loop, view, &RepeatedWarnings::default(), false)
+    }
+
+    /// Says where the driver listens and why it waits, and waits for its cluster. Returns false if
+    /// the process is to end instead. `note` continues the warning.
+    fn wait(
+        &self,
+        context: &mut ServiceContext,
+        reason: &StartError,
+        note: &str,
+        owner_files: Option<&OwnerFiles>,
+    ) -> Result<bool, CommandError> {
+        print_message(&format!("listening on {}", context.url));
+        if let Some(files) = owner_files {
+            print_message(&files.describe());
+        }
+        warn(format!("the driver waits, because {reason}{note}"));
+        context.wait_for_cluster(reason, self.run_for)
+    }
+
+    /// Says which cluster the driver has started with, and how to reach the driver.
+    fn print_banner(&self, catalog: &Catalog, url: &str, owner_files: Option<&OwnerFiles>) {
+        let cluster = catalog.record().identity.id;
         let groups = counted(catalog.tables().group_count(), "lease");
-        let format = settings.store.format;
-        let layout = settings.store.layout.name();
-        let url = &context.url;
+        let format = catalog.settings().store.format;
+        let layout = catalog.settings().store.layout.name();
         print_message(&format!(
             "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));
-        print_owner_files();
+        if let Some(files) = owner_files {
+            print_message(&files.describe());
+        }
         if catalog.members().names().is_empty() {
             let flags = flag("driver", url) + &self.service.access.node_flags();
             print_message(&format!(
                 "waiting for nodes; start each with:\n  leasehold node --name NAME{flags}"
             ));
         }
-
-        let polling = PollingConfig {
-            use_binary: versions.max >= BINARY_STATISTICS_VERSION,
-            ..PollingConfig::default()
-        };
-        let (event_loop, view) =
-            self.service
-                .event_loop(&context, recovered, "driver", REAL_TIME, self.run_for)?;
-        let nodes = NodeDirectory::new(
-            view.clone(),
-            context.access.token.as_ref(),
-            &context.access.tls,
-        );
-        context
-            .runtime
-            .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
-        // A real driver logs every warning, even a repeated one, so it passes a `RepeatedWarnings`
-        // that counts nothing.
-        context.run(event_loop, view, &RepeatedWarnings::default(), false)
     }
 
     /// Keeps other users of this machine away from the server and the store, and creates an admin

@@ -67,7 +67,7 @@ pub fn open_without_connecting(kind: &StoreKind, speed: Speed) -> Result<OpenSto
 
 /// Serves requests until the store has a cluster and accepts writes.
 #[allow(clippy::disallowed_methods, reason = "it polls a real store")]
-pub async fn serve_until_initialized(
+pub(crate) async fn serve_until_initialized(
     listener: TcpListener,
     access: Access,
     store: OpenStore,

@@ -19,9 +19,10 @@ use leasehold_daemon::data_directory::check_outside_store;
 use leasehold_daemon::data_directory::ensure_restored;
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::format_sampler::FormatSampler;
+use leasehold_daemon::launch::wait_for_cluster;
 use leasehold_daemon::recovery::{self, Instance, StoreKind, store_path};
 use leasehold_daemon::server::auth::Access;
-use leasehold_daemon::server::waiting::{open_without_connecting, serve_until_initialized};
+use leasehold_daemon::server::waiting::open_without_connecting;
 use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::status::Status;
@@ -278,31 +279,23 @@ impl ServiceContext {
         Ok(self)
     }
 
-    /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit
-    /// ends the process before that.
-    #[allow(clippy::disallowed_methods, reason = "it waits for an operator")]
+    /// Waits until the store has a cluster. Returns false if a signal or the time limit ends the
+    /// process before that.
     pub(crate) fn wait_for_cluster(
         &mut self,
-        reason: String,
+        reason: &StartError,
         limit: Option<Duration>,
     ) -> Result<bool, CommandError> {
-        let _runtime = self.runtime.enter();
-        let socket = socket2::SockRef::from(&self.listener).try_clone();
-        let listener = socket
-            .and_then(|socket| TcpListener::from_std(socket.into()))
-            .context("can't listen")?;
-        let waiting =
-            serve_until_initialized(listener, self.access.clone(), self.store.clone(), reason);
-        Ok(self.runtime.block_on(async {
+        let waiting = wait_for_cluster(&self.listener, &self.access, &self.store, reason, limit);
+        self.runtime.block_on(async {
             tokio::select! {
-                () = waiting => true,
-                () = tokio::time::sleep(limit.unwrap_or(Duration::MAX)) => false,
+                has_cluster = waiting => has_cluster.context("can't listen"),
                 signal = self.signals.wait() => {
                     print_message(&format!("{signal}, ending"));
-                    false
+                    Ok(false)
                 }
             }
-        }))
+        })
     }
 
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
