@@ -96,9 +96,9 @@ impl Command {
         }
     }
 
-    /// Whether the command only lists what exists, so that its reader may stop at any line. The
+    /// Whether the command only prints what exists, so that its reader may stop at any line. The
     /// exit code of every other command reports a verdict, a measurement or a change.
-    const fn is_listing(&self) -> bool {
+    const fn only_prints(&self) -> bool {
         match self {
             Self::Scenarios(_)
             | Self::Outages(_)
@@ -108,8 +108,8 @@ impl Command {
             | Self::Completions(_)
             | Self::Man(_) => true,
             Self::Sizes(command) => !command.is_gate(),
-            Self::Nodes(command) => command.is_listing(),
-            Self::Inspect(command) => command.is_listing(),
+            Self::Nodes(command) => command.only_prints(),
+            Self::Inspect(command) => command.only_prints(),
             _ => false,
         }
     }
@@ -181,7 +181,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
     };
-    let is_listing = arguments.command.is_listing();
+    let only_prints = arguments.command.only_prints();
     let is_gate = arguments.command.is_gate();
     let exit_code = match arguments.command.run(given) {
         Ok(()) => ExitCode::SUCCESS,
@@ -191,7 +191,7 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
             // message.
             queue::flush();
             match error {
-                CommandError::OutputClosed if is_listing => ExitCode::SUCCESS,
+                CommandError::OutputClosed if only_prints => ExitCode::SUCCESS,
                 CommandError::Failed(message) if is_gate => {
                     CommandError::Undecided(message).report()
                 }

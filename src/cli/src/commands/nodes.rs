@@ -108,7 +108,7 @@ struct Change {
 
 impl Nodes {
     /// Whether the command lists the nodes, and changes none.
-    pub(crate) const fn is_listing(&self) -> bool {
+    pub(crate) const fn only_prints(&self) -> bool {
         self.command.is_none()
     }
 

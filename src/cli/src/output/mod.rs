@@ -63,7 +63,7 @@ pub(crate) enum CommandError {
     /// A signal has ended the command before it was finished. A message about it was printed.
     Stopped(EndSignal),
     /// The reader of standard output has closed it, as `| head` does. Exit code 141, without a
-    /// message. Only a listing turns this into success.
+    /// message. A command that only prints turns this into success.
     OutputClosed,
 }
 
