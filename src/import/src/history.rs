@@ -77,6 +77,10 @@ impl History {
         self.batches.is_none()
     }
 
+    pub(crate) fn last_batch_revision(&self) -> Option<Revision> {
+        Some(self.batches.as_ref()?.last.revision)
+    }
+
     /// Whether the last batch has leases of distribution zones.
     pub(crate) fn has_zone_leases(&self) -> bool {
         let batches = self.batches.as_ref();

@@ -1,96 +1,34 @@
-//! Derives the cluster record of an imported cluster from its last batch, its replicas and its
-//! configuration. Ignite has no such record, but simulations and forecasts need one to continue
-//! from the import.
+//! The part of the cluster record that every import derives from its last batch and its replicas:
+//! the nodes, the tables and their sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use leasehold_embed::random_seed;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
-use leasehold_format::model::identity::ClusterId;
-use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::{MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL};
 use leasehold_format::model::topology::Assignments;
-use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::catalog::ignite::IgniteCluster;
 use leasehold_metadata::catalog::members::MemberStates;
-use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
-use leasehold_metadata::catalog::rules::Model;
+use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::tables::Objects;
-use leasehold_metadata::config::stored::{to_layer, to_stored};
+use leasehold_metadata::config::stored::to_layer;
 use leasehold_metadata::config::{ClusterConfig, Origin, Settings};
-use serde_json::Value;
 
-use crate::ignite::configuration::LeaseSettings;
-use crate::ignite::running::RunningCluster;
 use crate::summary::ObjectSummary;
 
 /// Replicas per partition if no assignment is known.
 const DEFAULT_REPLICAS: usize = 3;
 
-/// Builds the cluster record for an import from Ignite. `batch` is the last imported batch, and
-/// `format` is the name of its format. `running` is `None` if the REST API was not read.
-pub(crate) fn derive(
-    batch: &LeaseBatch,
-    assignments: &Assignments,
-    format: &str,
-    timings: LeaseSettings,
-    running: Option<&RunningCluster>,
-) -> Result<ClusterRecord, SettingError> {
-    let (mut record, mut settings) = derive_shape(batch, assignments, running);
-    record.kind = ClusterKind::Imported;
-    record.identity.id = ClusterId::from_halves(random_seed(), random_seed());
-    settings.set("model", Model::Ignite3.name(), Origin::Stored);
-    let defaults = settings.to_config()?;
-    let interval = timings
-        .lease_interval
-        .filter(|interval| (MIN_LEASE_INTERVAL..=MAX_LEASE_INTERVAL).contains(interval));
-    let time = |time: Option<Duration>| time.map(duration_text).map(Value::from);
-    for (name, value) in [
-        ("format", Some(format.into())),
-        ("layout", Some("full".into())),
-        ("lease-interval", time(interval)),
-        ("max-skew", time(timings.max_skew)),
-        ("acceptance-limit", time(timings.acceptance_limit)),
-        ("detection", time(running.map(RunningCluster::detection))),
-        ("retain", time(running.and_then(|cluster| cluster.retain))),
-        (
-            "drivers",
-            running.map(|cluster| cluster.ignite.voters.len().into()),
-        ),
-    ] {
-        let Some(value) = value else { continue };
-        let origin = match ClusterConfig::key_named(name).and_then(|key| key.value(&defaults)) {
-            Some(default) if default == value => Origin::StoredDefault,
-            _ => Origin::Stored,
-        };
-        settings.set(name, value, origin);
-    }
-    record.settings = to_stored(&settings.to_config()?, &settings, |_| true);
-    record.add_version(0, &[]);
-    Ok(record)
-}
-
-/// Builds the record of a simulated cluster that starts with the leases of `batch`. It has no id,
-/// because `driver` and `restore` would take a cluster with an id for a real one.
-pub(crate) fn derive_from_list(batch: &LeaseBatch) -> Result<ClusterRecord, SettingError> {
-    let (mut record, settings) = derive_shape(batch, &Assignments::new(), None);
-    // An unknown retention would keep all history, but a list has none that is worth it.
-    record.settings = to_stored(&settings.to_config()?, &settings, |name| name != "retain");
-    record.add_version(0, &[]);
-    Ok(record)
-}
-
 /// A record with the nodes, tables and replicas of a cluster, and the settings that describe them.
-fn derive_shape(
-    batch: &LeaseBatch,
-    assignments: &Assignments,
-    running: Option<&RunningCluster>,
+/// `nodes` are those that are known apart from the batch and the assignments.
+pub(crate) fn derive_shape<'a>(
+    batch: &'a LeaseBatch,
+    assignments: &'a Assignments,
+    mut nodes: BTreeSet<&'a NodeName>,
+    ignite: IgniteCluster,
 ) -> (ClusterRecord, Settings) {
     let dictionary = batch.dictionary();
-    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|cluster| cluster.nodes.keys()));
     nodes.extend(
         assignments
             .values()
@@ -107,9 +45,7 @@ fn derive_shape(
         replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
             as u32,
         has_assumed_replicas: assignments.is_empty(),
-        ignite: running
-            .map(|cluster| cluster.ignite.clone())
-            .unwrap_or_default(),
+        ignite,
         members: MemberStates::new(&nodes),
         pinned: Arc::new(assignments.clone()),
         ..ClusterRecord::default()

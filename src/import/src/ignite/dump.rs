@@ -1,6 +1,6 @@
 //! Parses single lines of a *dump*: the text that RocksDB's tool `ldb --hex scan` prints for the
-//! metastorage of Apache Ignite 3. Most lines are one version of one key. The importer calls this
-//! module for each line.
+//! metastorage of Apache Ignite 3. Most lines are one version of one key. `dump_reader.rs` calls
+//! this module for each line.
 //!
 //! A line has the form `0xKEY ==> 0xVALUE` or `0xKEY : 0xVALUE`:
 //!
@@ -51,6 +51,11 @@ pub fn is_dump(start: &[u8]) -> bool {
     let digits = text.strip_prefix(b"0x");
     is_read && digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
 }
+
+/// Why a dump can be empty or lack the leases, and what to do.
+pub const NOT_FLUSHED: &str = "Ignite flushes its metastorage only about once an hour, and at a \
+    graceful stop. Import the running cluster without a dump (`leasehold import --ignite \
+    http://HOST:10300`), or stop a node of the metastorage group and dump its metastorage/db";
 
 /// The content of a line.
 pub(crate) enum Line {

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use leasehold_embed::clock::wall_clock;
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupKind, Incarnation, NodeId, NodeName};
@@ -12,10 +14,13 @@ use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 use leasehold_metadata::catalog::ignite::IgniteCluster;
 use uuid::Uuid;
 
+use crate::error::ImportError;
 use crate::ignite::configuration::LeaseSettings;
+use crate::writer::Writer;
 
 /// A cluster whose nodes are all up.
 pub(crate) struct RunningCluster {
@@ -36,9 +41,30 @@ impl RunningCluster {
         self.ignite.timers.detection(self.nodes.len() as u32)
     }
 
+    /// Stores a batch of made-up leases. This is for an import without a dump, because the REST API
+    /// does not show the real leases.
+    pub(crate) fn write_assumed_batch(
+        &mut self,
+        writer: &mut Writer<'_>,
+        max_age: Duration,
+    ) -> Result<AssumedAges, ImportError> {
+        let time = HybridTimestamp::new(wall_clock().to_cluster_time().millis(), 0)
+            .map_err(|error| writer.error(error))?;
+        let batch = LeaseBatch::from_leases(&self.assume_leases(time, max_age))
+            .map_err(|error| writer.error(error))?;
+        let payload =
+            codec::encode(Format::CompactV1, &batch).map_err(|error| writer.error(error))?;
+        let decoded = codec::decode(&payload).map_err(|error| writer.error(error))?;
+        self.ignite.has_assumed_holders = true;
+        writer.revision += 1;
+        writer.add_batch(time, &payload, decoded)?;
+        let leases = batch.len() as u64;
+        Ok(AssumedAges { leases, max_age })
+    }
+
     /// Makes up a lease for each partition, which has a random age of up to `max_age` at `time`.
     /// Each goes to the replica that has the fewest leases of that zone or table so far.
-    pub(crate) fn assume_leases(&self, time: HybridTimestamp, max_age: Duration) -> Vec<Lease> {
+    fn assume_leases(&self, time: HybridTimestamp, max_age: Duration) -> Vec<Lease> {
         let mut random = SplitMix64::new(0);
         let expiration = time.plus(self.settings.timings(None).lease_interval);
         let mut of_object = BTreeMap::<_, u64>::new();
