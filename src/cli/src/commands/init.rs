@@ -129,7 +129,7 @@ impl Init {
             output::print_message(&self.generation.describe_wait(wait));
         }
         if self.json {
-            return output::print_json(&serde_json::json!(cluster));
+            return output::print_json(&cluster);
         }
         for note in &cluster.notes {
             output::print_message(note);

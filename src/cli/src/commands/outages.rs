@@ -16,7 +16,6 @@ use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages;
-use serde_json::json;
 
 use crate::args::range::TimeRangeArgs;
 use crate::args::source::{Source, SourceArgs, read_error};
@@ -75,7 +74,7 @@ impl Outages {
         if let Some(number) = self.explain {
             let details = source.ask(&OutageQuery { number })?;
             return if self.json {
-                output::print_json(&json!(details))
+                output::print_json(&details)
             } else {
                 output::print(&explain(&details, now))
             };
@@ -105,7 +104,7 @@ impl Outages {
         // outages are counted until now.
         let now = cluster_time(&source)?;
         if self.json {
-            return output::print_json(&json!(list));
+            return output::print_json(&list);
         }
         let is_filtered = !self.range.is_unlimited() || self.node.is_some() || self.group.is_some();
         let mut text = match (&list.outages[..], is_filtered) {

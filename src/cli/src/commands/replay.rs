@@ -17,12 +17,14 @@ use leasehold_daemon::server::api::{ExchangeStatus, PeerEntry, Tables};
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::MAX_ROWS_PER_PACKET;
-use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use leasehold_exchange::partition_writer::RowCounts;
+use leasehold_exchange::stats::PacketStats;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_replay::{Event, HolderPage, Options, Peer, ReplayError, Routes, Transfer};
 use leasehold_text::duration;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::sync::oneshot;
 
 use crate::args::input_file::Input;
@@ -258,28 +260,53 @@ fn describe(error: ReplayError, file: &str) -> CommandError {
     }
 }
 
-fn to_json(transfer: &Transfer) -> Value {
-    let nodes = transfer.nodes().iter().map(|node| {
-        json!({
-            "name": node.name,
-            "version": node.encoding.version,
-            "locality": node.encoding.locality.name(),
-            "compression": node.compression.name(),
-            "counted": node.counted,
-            "chunks": node.sent.packets,
-            "raw_bytes": node.sent.raw_bytes,
-            "wire_bytes": node.sent.wire_bytes,
-        })
+#[derive(Serialize)]
+struct ReplayJson<'a> {
+    rows: RowCounts,
+    #[serde(flatten)]
+    sent: SentJson,
+    duration_ms: u64,
+    nodes: Vec<NodeJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct NodeJson<'a> {
+    name: &'a str,
+    version: Version,
+    locality: &'static str,
+    compression: &'static str,
+    counted: u64,
+    #[serde(flatten)]
+    sent: SentJson,
+}
+
+#[derive(Serialize)]
+struct SentJson {
+    chunks: u64,
+    raw_bytes: u64,
+    wire_bytes: u64,
+}
+
+fn to_json(transfer: &Transfer) -> ReplayJson<'_> {
+    let sent = |sent: PacketStats| SentJson {
+        chunks: sent.packets,
+        raw_bytes: sent.raw_bytes,
+        wire_bytes: sent.wire_bytes,
+    };
+    let nodes = transfer.nodes().iter().map(|node| NodeJson {
+        name: &node.name,
+        version: node.encoding.version,
+        locality: node.encoding.locality.name(),
+        compression: node.compression.name(),
+        counted: node.counted,
+        sent: sent(node.sent),
     });
-    let sent = transfer.sent();
-    json!({
-        "rows": transfer.counts(),
-        "chunks": sent.packets,
-        "raw_bytes": sent.raw_bytes,
-        "wire_bytes": sent.wire_bytes,
-        "duration_ms": transfer.elapsed().millis(),
-        "nodes": nodes.collect::<Vec<_>>(),
-    })
+    ReplayJson {
+        rows: transfer.counts(),
+        sent: sent(transfer.sent()),
+        duration_ms: transfer.elapsed().millis(),
+        nodes: nodes.collect(),
+    }
 }
 
 fn to_text(transfer: &Transfer, has_ended_early: bool) -> String {

@@ -11,7 +11,7 @@ use leasehold_format::model::ids::shorten;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{FileError, Scenario, SettingsFile, Source, did_you_mean};
 use leasehold_stores::files::NewDirectories;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::input_file::{MAX_SCENARIO_BYTES, read_text, refuse_directory};
 use crate::build_info;
@@ -36,20 +36,40 @@ impl Scenarios {
             let (_, text) = find(name).ok_or_else(|| unknown_scenario(name))?;
             return output::print(text);
         }
-        let known = build_info::scenarios()
-            .iter()
-            .map(|(name, text)| Ok((*name, Scenario::parse(text)?)));
-        let known: Vec<_> = known.collect::<Result<_, CommandError>>()?;
+        let mut known = Vec::new();
+        for (name, text) in build_info::scenarios() {
+            let scenario = Scenario::parse(text)?;
+            let commands = match scenario.validate_for_real_store() {
+                Ok(()) => RUN_AND_CHECK,
+                Err(_) => CHECK_ONLY,
+            };
+            let about = scenario.description;
+            known.push(BuiltInScenario {
+                name,
+                about,
+                commands,
+            });
+        }
         if self.json {
-            let rows = known.iter().map(|(name, scenario)| to_json(name, scenario));
-            return output::print_json(&rows.collect::<Vec<_>>());
+            return output::print_json(&known);
         }
         output::print(&to_text(&known))
     }
 }
 
-fn to_text(known: &[(&str, Scenario)]) -> String {
-    let width = known.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+const RUN_AND_CHECK: &[&str] = &["run", "check"];
+const CHECK_ONLY: &[&str] = &["check"];
+
+#[derive(Serialize)]
+struct BuiltInScenario {
+    name: &'static str,
+    about: String,
+    /// The commands that accept the scenario.
+    commands: &'static [&'static str],
+}
+
+fn to_text(known: &[BuiltInScenario]) -> String {
+    let width = known.iter().map(|row| row.name.len()).max().unwrap_or(0);
     let mut text = String::new();
     for (head, commands) in [
         ("for `leasehold run` and `leasehold check`", RUN_AND_CHECK),
@@ -59,28 +79,11 @@ fn to_text(known: &[(&str, Scenario)]) -> String {
         ),
     ] {
         let _ = writeln!(text, "{head}:");
-        let scenarios = known.iter();
-        for (name, scenario) in scenarios.filter(|(_, scenario)| commands_for(scenario) == commands)
-        {
-            let _ = writeln!(text, "  {name:<width$}  {}", scenario.description);
+        for row in known.iter().filter(|row| row.commands == commands) {
+            let _ = writeln!(text, "  {:<width$}  {}", row.name, row.about);
         }
     }
     text
-}
-
-const RUN_AND_CHECK: &[&str] = &["run", "check"];
-const CHECK_ONLY: &[&str] = &["check"];
-
-/// The commands that accept a scenario.
-fn commands_for(scenario: &Scenario) -> &'static [&'static str] {
-    match scenario.validate_for_real_store() {
-        Ok(()) => RUN_AND_CHECK,
-        Err(_) => CHECK_ONLY,
-    }
-}
-
-fn to_json(name: &str, scenario: &Scenario) -> Value {
-    json!({ "name": name, "about": scenario.description, "commands": commands_for(scenario) })
 }
 
 fn find(name: &str) -> Option<&'static (&'static str, &'static str)> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use leasehold_text::message::limit_to_one_entry;
-use serde_json::Value;
+use serde::Serialize;
 use tokio::runtime::Runtime;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -70,9 +70,10 @@ pub(crate) fn print_summary_text(summary: &str) -> Result<(), CommandError> {
 
 /// Prints a final summary to standard output as JSON, whatever the format of the log. Gives up if
 /// the output is not read.
-pub(crate) fn print_summary_json(summary: &Value) -> Result<(), CommandError> {
+pub(crate) fn print_summary_json(summary: &impl Serialize) -> Result<(), CommandError> {
     queue::flush();
-    print_unless_blocked(format!("{summary:#}\n"))
+    let text = serde_json::to_string_pretty(summary).context("the summary")?;
+    print_unless_blocked(text + "\n")
 }
 
 fn print_unless_blocked(text: String) -> Result<(), CommandError> {

@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
-use leasehold_format::model::time::{DurationExt, MILLISECOND};
+use leasehold_format::model::time::MILLISECOND;
 use leasehold_scenario::{PreviousScenario, SimulationStart, Source};
-use serde_json::{Value, json};
 
 use crate::commands::scenarios;
 use crate::output::{counted, first_names, short_duration, wrapped_text};
@@ -56,17 +55,6 @@ impl Position {
         // The status rounds the time of a run down to whole milliseconds.
         let left = self.duration.map(|end| end.saturating_sub(self.reached));
         left.is_some_and(|left| left < MILLISECOND)
-    }
-
-    /// The field `scenario` of `run --json`. Null if there is no scenario with an end.
-    pub(crate) fn to_json(self) -> Value {
-        self.duration.map_or(Value::Null, |duration| {
-            json!({
-                "position_ms": self.reached.millis(),
-                "duration_ms": duration.millis(),
-                "has_ended": self.has_ended(),
-            })
-        })
     }
 }
 

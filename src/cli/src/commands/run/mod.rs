@@ -3,7 +3,7 @@
 //! The drivers, nodes and network are simulated in this process, but the batches go to a real
 //! store, and the dashboard and the HTTP API are the real ones. This module combines the command
 //! line with the stored scenario, if there is one, and then starts the event loop through
-//! `service.rs`.
+//! [`service`](crate::commands::service).
 
 pub(crate) mod continuation;
 
@@ -45,6 +45,7 @@ use crate::args::store::STORE_HELP;
 use crate::args::user_settings::UserSettings;
 use crate::commands::run::continuation::Position;
 use crate::commands::scenarios;
+use crate::commands::service::json::ProgressJson;
 use crate::commands::service::{ServiceArgs, check_new_cluster};
 use crate::output::repeated_warnings::RepeatedWarnings;
 use crate::output::{
@@ -136,8 +137,7 @@ impl Run {
         {
             print_message(&text);
             if self.json {
-                let summary = json!({"elapsed_ms": 0, "scenario": position.to_json()});
-                live::print_summary_json(&summary)?;
+                live::print_summary_json(&ProgressJson::new(position, 0))?;
             }
             return Ok(());
         }

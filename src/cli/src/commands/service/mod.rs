@@ -4,7 +4,9 @@
 //! command recovers its state from the store, and [`ServiceContext::run`] then runs the event loop
 //! and the HTTP server until the end.
 
-pub(crate) mod text;
+pub(crate) mod json;
+mod status_line;
+mod text;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,6 +47,8 @@ use crate::args::shell::DEFAULT_DATA;
 use crate::args::store::StoreArgs;
 use crate::args::user_settings::UserSettings;
 use crate::commands::run::continuation::Position;
+use crate::commands::service::json::SummaryJson;
+use crate::commands::service::status_line::{detail_lines, lease_line};
 use crate::commands::service::text::Caveats;
 use crate::output::live::{self, LogArgs};
 use crate::output::repeated_warnings::RepeatedWarnings;
@@ -362,13 +366,8 @@ impl ServiceContext {
             let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
                 let status = shown.status();
                 if shown.sync_store().is_ok() {
-                    bar.set_message(text::lease_line(&status));
-                    bar.set_prefix(text::detail_lines(
-                        &status,
-                        run_for,
-                        position,
-                        repeated.omitted(),
-                    ));
+                    bar.set_message(lease_line(&status));
+                    bar.set_prefix(detail_lines(&status, run_for, position, repeated.omitted()));
                 }
             }));
             tokio::select! {
@@ -399,7 +398,7 @@ impl ServiceContext {
         };
         let stored = view.size_summary();
         if json {
-            live::print_summary_json(&text::summary_json(&status, &stored, position, &caveats))
+            live::print_summary_json(&SummaryJson::new(status, stored, position, &caveats))
         } else {
             live::print_summary_text(&text::summary(&status, &stored, position, &caveats))
         }

@@ -1,192 +1,22 @@
-//! The status lines and the final summary of `run` and `driver`.
-//!
-//! `service.rs` redraws the status lines on a terminal while the command runs, and prints the
-//! summary at its end. A *commit* here is the encoding and storing of one batch.
+//! The summary that `run` and `driver` print at their end.
 
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::status::{FormatMeasurement, Status};
-use leasehold_daemon::warnings::{Warning, warnings};
-use leasehold_format::model::time::{DurationExt, MILLISECOND};
-use leasehold_metadata::catalog::settings::Layout;
+use leasehold_daemon::status::Status;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::records::sizes::ByFormat;
 use leasehold_metadata::reports::summary::SizeSummary;
-use serde_json::{Value, json};
 
 use crate::commands::run::continuation::{Position, position_text};
+use crate::commands::service::status_line::{describe_median_commit, elapsed};
 use crate::output::format_table::{FormatTable, LatestBatch};
 use crate::output::marks::explain_marks;
 use crate::output::stored_text::describe_stored;
 use crate::output::{
-    against_naive, bytes, count, counted, decimal, factor, misread_warning, paragraph,
-    rounded_micros, short_duration, wrapped_text,
+    count, counted, decimal, misread_warning, paragraph, rounded_micros, short_duration,
+    wrapped_text,
 };
-
-/// Maximum width of a status line, characters.
-const LINE_WIDTH: usize = 80;
-
-/// Width of the progress bar, characters.
-const BAR_WIDTH: usize = 20;
-
-/// The first status line: the elapsed time, the number of batches and the served partitions, within
-/// 80 columns. If there is an error, it takes the place of the time and the batches.
-pub(crate) fn lease_line(status: &Status) -> String {
-    let outage = status.outage.filter(|outage| outage.to.is_none());
-    let outage = outage.map(|outage| {
-        let seconds = status.time.saturating_sub(outage.from) / 1000;
-        format!(
-            "outage for {}",
-            short_duration(Duration::from_secs(seconds))
-        )
-    });
-    let mut served = format!(
-        "{} of {} served",
-        count(status.served),
-        count(status.groups)
-    );
-    if status.unknown > 0 {
-        served += &format!(", {} unknown", count(status.unknown));
-    }
-    match (&status.error, outage) {
-        (Some(error), Some(outage)) => format!("{served} · {outage} · {error}"),
-        (Some(error), None) => format!("{served} · {error}"),
-        (None, Some(outage)) => format!("{} · {served} · {outage}", elapsed(status)),
-        (None, None) => format!(
-            "{} · {} · {served}",
-            elapsed(status),
-            counted(status.batches, "batch")
-        ),
-    }
-}
-
-/// The lines below the [`lease_line`], each of at most 80 columns: the warnings, what is
-/// stored, the times of a batch, and the progress of a run that ends after `run_for` of cluster
-/// time.
-pub(crate) fn detail_lines(
-    status: &Status,
-    run_for: Option<Duration>,
-    position: Position,
-    omitted_warnings: u64,
-) -> String {
-    let mut lines: Vec<_> = warnings(status).into_iter().map(warning_line).collect();
-    if status.total_stored_bytes > 0 {
-        lines.push(format!(
-            "stored {} instead of {} · {}",
-            bytes(status.total_stored_bytes as f64),
-            bytes(status.total_naive_bytes as f64),
-            against_naive(status.total_stored_bytes, status.total_naive_bytes),
-        ));
-    }
-    if let Some(run_for) = run_for {
-        lines.push(progress_line(status, run_for, position));
-    } else {
-        if let Some(times) = describe_median_commit(status) {
-            lines.push(format!("the median commit takes {times}"));
-        }
-        lines.extend(codec_line(status));
-    }
-    if omitted_warnings > 0 {
-        lines.push(format!(
-            "{} not shown",
-            counted(omitted_warnings, "repeated warning")
-        ));
-    }
-    lines.join("\n")
-}
-
-/// A warning, with its details if they fit into the line.
-fn warning_line(warning: Warning) -> String {
-    let line = warning
-        .details
-        .map(|details| format!("{}: {details}", warning.summary));
-    line.filter(|line| line.len() <= LINE_WIDTH)
-        .unwrap_or(warning.summary)
-}
-
-/// The median times to encode and to store a batch, as the end of a sentence. `None` if no batch
-/// was stored yet.
-fn describe_median_commit(status: &Status) -> Option<String> {
-    let times = status.commit_times?;
-    let place = if times.is_sync_deferred {
-        " without fsync"
-    } else if status.store == "memory" {
-        " in memory"
-    } else {
-        ""
-    };
-    Some(format!(
-        "{} to encode and {} to store{place}",
-        rounded_micros(times.encode_us.median),
-        rounded_micros(times.store_us.median),
-    ))
-}
-
-/// The median times of the codec for a whole batch, in the stored format and in the naive one.
-fn codec_line(status: &Status) -> Option<String> {
-    let formats = &status.format_sample.as_ref()?.formats;
-    let times = |format: &FormatMeasurement| {
-        Some((
-            rounded_micros(format.encode_us?),
-            rounded_micros(format.decode_us?),
-        ))
-    };
-    // The names of the variants of `compact` begin with `compact`.
-    let stored = formats
-        .iter()
-        .find(|format| status.format.starts_with(&format.format))?;
-    let (encode, decode) = times(stored)?;
-    let subject = if has_deltas(status) {
-        "a snapshot"
-    } else {
-        "codec alone"
-    };
-    let mut line = format!("{subject}: encode {encode}, decode {decode}");
-    let [naive, ..] = formats;
-    if stored != naive
-        && let Some((encode, decode)) = times(naive)
-    {
-        line += &format!(" (naive: {encode}, {decode})");
-    }
-    Some(line)
-}
-
-/// The position in the scenario or in the run, and the real time until the run ends.
-fn progress_line(status: &Status, run_for: Duration, position: Position) -> String {
-    let elapsed = Duration::from_millis(status.elapsed_ms).min(run_for);
-    let end = position.after(run_for).reached;
-    let total = end.max(position.duration.unwrap_or_default());
-    let reached = position.after(elapsed).reached;
-    let done = reached.div_duration_f64(total.max(MILLISECOND));
-    let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
-    let percent = (100.0 * done) as u32;
-    let mut line = format!(
-        "{filled:░<BAR_WIDTH$} {percent} % of {}",
-        short_duration(total)
-    );
-    // Cluster time can stand still during an error, for example while the disk is full.
-    if status.error.is_none() && status.elapsed_ms > 0 && status.real_us > 0 {
-        let speed = elapsed.div_duration_f64(Duration::from_micros(status.real_us));
-        let left = Duration::from_secs(((run_for - elapsed).as_secs_f64() / speed).ceil() as u64);
-        line += &format!(
-            " · {} real time · {} left",
-            factor(speed),
-            short_duration(left)
-        );
-    }
-    line
-}
-
-fn has_deltas(status: &Status) -> bool {
-    status.layout == Layout::Delta.name()
-}
-
-fn elapsed(status: &Status) -> String {
-    match status.elapsed_ms / 1000 {
-        0 => "0s".to_owned(),
-        seconds => short_duration(Duration::from_secs(seconds)),
-    }
-}
 
 /// Facts that the final summary must mention, because its figures would be misleading without them.
 #[derive(Debug, Default)]
@@ -260,34 +90,6 @@ pub(crate) fn summary(
     )
 }
 
-/// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in
-/// `sizes --json`.
-pub(crate) fn summary_json(
-    status: &Status,
-    stored: &SizeSummary,
-    position: Position,
-    caveats: &Caveats,
-) -> Value {
-    json!({
-        "stored": stored,
-        "elapsed_ms": status.elapsed_ms,
-        "real_us": status.real_us,
-        "scenario": position.after(Duration::from_millis(status.elapsed_ms)).to_json(),
-        "tables": status.tables,
-        "partitions": status.groups,
-        "served": status.served,
-        "outages": status.outages + status.open_outages,
-        "open_outages": status.open_outages,
-        "longest_outage_ms": longest_outage(status).millis(),
-        "unstored_outages": caveats.unstored_outages,
-        "broken_assumptions": status.broken_assumptions,
-        "lowest_margin_ms": status.lowest_margin_ms,
-        "misread_batches": status.misread_batches,
-        "format_sample": status.format_sample,
-        "commit_times": status.commit_times,
-    })
-}
-
 /// A warning with which the summary begins if the run may have been unsafe, or ended during an
 /// outage. Otherwise empty, so that the summary begins with the stored bytes.
 fn describe_worst_problem(status: &Status) -> &'static str {
@@ -343,7 +145,7 @@ fn describe_real_time(status: &Status) -> String {
 }
 
 /// The longest outage, which may still be going on.
-fn longest_outage(status: &Status) -> Duration {
+pub(super) fn longest_outage(status: &Status) -> Duration {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest = present.map_or(0, |outage| outage.longest_ms);
     Duration::from_millis(status.longest_outage_ms.max(longest))
@@ -465,31 +267,15 @@ fn describe_formats(status: &Status, stored: &SizeSummary) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::status::{CommitTimes, FormatSample, Percentiles, UnservedPeriod};
+    use leasehold_daemon::status::{
+        CommitTimes, FormatMeasurement, FormatSample, Percentiles, UnservedPeriod,
+    };
+    use leasehold_daemon::warnings::warnings;
     use leasehold_format::codec::Format;
 
     use super::*;
+    use crate::commands::service::status_line::detail_lines;
     use crate::output;
-
-    #[test]
-    fn error_and_outage_fit_one_line() {
-        let status = Status {
-            time: 601_000,
-            groups: 1_000_000,
-            error: Some("no replica is up with a correct clock".to_owned()),
-            outage: Some(UnservedPeriod {
-                from: 1_000,
-                to: None,
-                groups: 1_000_000,
-                longest_ms: 600_000,
-                is_upper_bound: false,
-            }),
-            ..Status::default()
-        };
-        let line = lease_line(&status);
-        assert!(line.contains("outage for 10m · no replica"), "{line}");
-        output::assert_fits_80_columns(&line);
-    }
 
     #[test]
     fn status_and_summary_have_the_saving_and_fit_80_columns() {
@@ -583,40 +369,6 @@ mod tests {
             assert!(line.starts_with(&warning.summary), "{line}");
         }
         assert!(describe_lowest_margin(&status).ends_with(" 102ms too late."));
-    }
-
-    #[test]
-    fn progress_has_the_speed_and_the_time_left() {
-        let month = Duration::from_secs(30 * 86_400);
-        let status = Status {
-            elapsed_ms: 3 * 86_400_000,
-            real_us: 20_000_000,
-            ..Status::default()
-        };
-        assert_eq!(
-            progress_line(&status, month, Position::default()),
-            "██░░░░░░░░░░░░░░░░░░ 10 % of 30d · 13,000× real time · 3m left"
-        );
-        let continued = Position {
-            reached: month / 2,
-            duration: Some(month),
-            ..Position::default()
-        };
-        for run_for in [month / 2, month / 10] {
-            let line = progress_line(&status, run_for, continued);
-            assert!(line.contains("░ 60 % of 30d"), "{line}");
-        }
-        assert!(
-            progress_line(&Status::default(), month, Position::default()).ends_with("░ 0 % of 30d")
-        );
-        for extreme in [Duration::ZERO, Duration::MAX] {
-            assert!(progress_line(&status, extreme, Position::default()).contains(" 0 % of "));
-        }
-        let stopped = Status {
-            error: Some("no space".to_owned()),
-            ..status
-        };
-        assert!(progress_line(&stopped, month, Position::default()).ends_with("░ 10 % of 30d"));
     }
 
     #[test]

@@ -5,40 +5,33 @@
 //! from other files, and prints the summary. Afterwards, commands such as `plan`, `sizes` and
 //! `outages` work on the imported cluster.
 
-use std::collections::BTreeMap;
+mod text;
+
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use leasehold_daemon::data_directory::NewDataDirectory;
 use leasehold_format::codec::naive_size;
-use leasehold_format::model::ids::GroupKind;
-use leasehold_format::model::time::DurationExt;
 use leasehold_import::{
-    self as ignite, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
+    DETECTION_BYTES, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, Summary, is_dump,
 };
 use leasehold_input::lease_file::LeaseFile;
 use leasehold_input::listing::ListingSummary;
 use leasehold_metastorage::store::StoreError;
-use leasehold_text::numbers::against_naive;
-use leasehold_text::wrap::paragraph;
+use serde::Serialize;
 
 use crate::args::ignite::IgniteArgs;
 use crate::args::input_file::{Input, Payload, check_doubt};
 use crate::args::lease_file::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::args::shell;
-use crate::output::{
-    self, CommandError, Context, StatusLineGuard, bytes, count, counted, live, short_duration,
-    utc_seconds,
-};
+use crate::commands::import::text::{ImportedList, describe, describe_list};
+use crate::output::{self, CommandError, Context, StatusLineGuard, live};
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Bytes at the start of a file that show what kind of file it is.
 const START_BYTES: u64 = 1 << 10;
-
-/// Maximum number of rows in the list of zones and tables.
-const MAX_ROWS: usize = 12;
 
 /// Create a data directory from the leases of your cluster
 ///
@@ -137,10 +130,12 @@ impl Import {
                 None => describe(&summary, &data),
             });
         }
-        let mut document = serde_json::json!(summary);
-        document["data"] = data.into();
-        document["listing"] = serde_json::json!(list.and_then(|list| list.listing));
-        output::print_json(&document)
+        let listing = list.and_then(|list| list.listing);
+        output::print_json(&ImportJson {
+            summary,
+            data,
+            listing,
+        })
     }
 
     /// Passes a file to the importer. Returns more about it if it is a list of leases.
@@ -168,14 +163,14 @@ impl Import {
         let mut start = Vec::new();
         let read = rest
             .by_ref()
-            .take(START_BYTES.max(ignite::DETECTION_BYTES))
+            .take(START_BYTES.max(DETECTION_BYTES))
             .read_to_end(&mut start);
         if read.context(&name)? == 0 {
             let why = format!("it is empty. {NOT_FLUSHED}");
             return Err(CommandError::with_context(name, why));
         }
         let mut whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
-        if ignite::is_dump(&start) {
+        if is_dump(&start) {
             self.check_only_file(&name, "a dump")?;
             self.columns.warn_if_given();
             importer.read_dump(name, whole, self.skip_damaged)?;
@@ -223,12 +218,11 @@ impl Import {
     }
 }
 
-/// What the summary says about a list of leases, in addition to the [`Summary`].
-struct ImportedList {
-    naive_bytes: u64,
-    /// Sentences on how the list was read.
-    notes: Vec<String>,
-    /// `None` for JSON lines.
+#[derive(Serialize)]
+struct ImportJson {
+    #[serde(flatten)]
+    summary: Summary,
+    data: String,
     listing: Option<ListingSummary>,
 }
 
@@ -289,197 +283,5 @@ impl From<ImportError> for CommandError {
             ),
             ImportError::Input { .. } => error.to_string(),
         })
-    }
-}
-
-fn describe_list(summary: &Summary, list: &ImportedList, data: &str) -> String {
-    let mut objects = counted(summary.tables, "table");
-    if summary.zones > 0 {
-        objects += &format!(" and {}", counted(summary.zones, "distribution zone"));
-    }
-    let size = bytes(summary.batch_bytes as f64);
-    let saving = against_naive(summary.batch_bytes, list.naive_bytes);
-    let lines = [
-        ("leases", format!("{} of {objects}", count(summary.leases))),
-        ("nodes", count(summary.nodes.len() as u64)),
-        ("batch", format!("{size} in compact, {saving}")),
-    ];
-    let lines = lines
-        .map(|(name, value)| format!("{name:16}{value}\n"))
-        .concat();
-    let assumptions = "The replicas and the settings are assumed, with leasehold's own driver.";
-    let notes = list.notes.iter().map(String::as_str).chain([assumptions]);
-    let notes: String = notes.map(paragraph).collect();
-    let objects = list_objects(&summary.objects);
-    let data = shell::flag("data", data);
-    let next = paragraph(&format!(
-        "Continue with `leasehold plan{data}` or `leasehold run{data}`."
-    ));
-    format!("{lines}\n{objects}\n{notes}{next}")
-}
-
-fn describe(summary: &Summary, data: &str) -> String {
-    let mut text = match summary.dump.as_ref().map(|dump| dump.damaged_lines) {
-        Some(damaged @ 1..) => format!(
-            "The import is INCOMPLETE, because it skipped {}.\n\n",
-            counted(damaged, "damaged line")
-        ),
-        _ => String::new(),
-    };
-    let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
-    if !summary.has_assumed_holders {
-        let span = summary.last_time - summary.first_time;
-        let batches = counted(summary.batches, "batch");
-        let size = bytes(summary.batch_bytes as f64);
-        line(
-            "imported",
-            format!(
-                "{batches} with {size}, written within {}",
-                short_duration(span)
-            ),
-        );
-        let [first, last] = [summary.first_revision, summary.last_revision].map(count);
-        line("revisions", format!("{first} to {last}"));
-        let time = utc_seconds(summary.last_time);
-        line(
-            "last batch",
-            format!("written {time} UTC, {}", summary.format),
-        );
-    }
-    let tables = counted(summary.tables, "table");
-    let zones = counted(summary.zones, "distribution zone");
-    let leases = count(summary.leases);
-    line("leases", format!("{leases} of {tables} and {zones}"));
-    line("nodes", count(summary.nodes.len() as u64));
-    if !summary.voters.is_empty() {
-        line("metastorage", counted(summary.voters.len() as u64, "voter"));
-    }
-    if let unknown @ 1.. = summary.leases.saturating_sub(summary.assignments) {
-        line(
-            "replicas",
-            format!("assumed for {}", counted(unknown, "partition")),
-        );
-    }
-    let estimate = match summary.configured.lease_interval {
-        Some(_) => "",
-        None => ", estimated from the renewals",
-    };
-    for (name, time, note) in [
-        ("lease interval", summary.lease_interval, estimate),
-        ("max. skew", summary.configured.max_skew, ""),
-        (
-            "detection",
-            summary.detection,
-            ", the median that follows from this node's timers",
-        ),
-    ] {
-        let value = time.map(|time| format!("{} s{note}", time.millis() as f64 / 1e3));
-        line(
-            name,
-            value.unwrap_or_else(|| "unknown: --ignite reads it".to_owned()),
-        );
-    }
-    match summary.outages {
-        None => {}
-        Some(0) => line(
-            "outages",
-            "none, as far as the batches show them".to_owned(),
-        ),
-        Some(number) => line(
-            "outages",
-            format!("{number} found in the batches: see `leasehold outages`"),
-        ),
-    }
-    let note = match &summary.dump {
-        Some(dump) => {
-            let [other, damaged] = [dump.other_lines, dump.damaged_lines].map(count);
-            line(
-                "skipped lines",
-                format!("{other} with other keys, {damaged} damaged"),
-            );
-            "A dump can be stale: Ignite flushes about once an hour, and at a graceful stop."
-        }
-        None if summary.has_assumed_holders => {
-            "The REST API shows neither the leaseholders nor the ids of distribution zones,\n\
-             so both are assumed, with the leases spread evenly. Import a dump to get the\n\
-             real values and the history."
-        }
-        None => "Single batches have no times, so the times above are derived from the leases.",
-    };
-    let objects = list_objects(&summary.objects);
-    let data = shell::flag("data", data);
-    let ages = summary
-        .assumed_starts
-        .map(|ages| paragraph(&ages.to_string()));
-    let ages = ages.unwrap_or_default();
-    format!("{text}\n{objects}\n{note}\n{ages}Continue with `leasehold plan{data}`.\n")
-}
-
-/// The printed list of what was imported. Each distribution zone gets its own line, and tables with
-/// equal numbers of partitions and replicas share one.
-fn list_objects(objects: &[ObjectSummary]) -> String {
-    let mut rows = Vec::new();
-    let mut tables = BTreeMap::new();
-    for object in objects {
-        let id = object.id;
-        let size = [object.partitions, object.replicas];
-        match (object.kind, &object.name) {
-            (GroupKind::Table, _) => *tables.entry(size).or_insert(0) += 1,
-            (GroupKind::Zone, Some(name)) => rows.push((format!("zone {id}: {name:.36}"), size)),
-            (GroupKind::Zone, None) => rows.push((format!("zone {id}"), size)),
-        }
-    }
-    rows.extend(
-        tables
-            .into_iter()
-            .map(|(size, tables)| (counted(tables, "table"), size)),
-    );
-    let more = output::more_in_json(rows.len().saturating_sub(MAX_ROWS));
-    let rows = rows.into_iter().take(MAX_ROWS);
-    let rows = rows.map(|(name, [partitions, replicas])| {
-        vec![name, count(partitions.into()), count(replicas.into())]
-    });
-    output::table(&["", "partitions", "replicas"], rows) + &more
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use leasehold_format::model::time::ClusterTime;
-    use leasehold_import::DumpCounts;
-
-    use super::*;
-    use crate::output::assert_fits_80_columns;
-
-    #[test]
-    fn text_fits_80_columns() {
-        for dump in [None, Some(DumpCounts::default())] {
-            let summary = Summary {
-                batches: 12_345_678,
-                batch_bytes: 123_456_789_012,
-                last_time: ClusterTime::from_millis(45_678_901_234),
-                format: "compact-v1-tables-only".to_owned(),
-                leases: 10_000_000,
-                tables: 100_000,
-                zones: 100_000,
-                nodes: vec!["a".into(); 1000],
-                objects: vec![
-                    ObjectSummary {
-                        kind: GroupKind::Zone,
-                        id: i32::MIN,
-                        name: Some("z".repeat(255)),
-                        partitions: u32::MAX,
-                        replicas: 1000
-                    };
-                    100
-                ],
-                outages: Some(1_000_000),
-                detection: Some(Duration::from_millis(123_456)),
-                dump,
-                ..Summary::default()
-            };
-            assert_fits_80_columns(&describe(&summary, "mine"));
-        }
     }
 }

@@ -1,204 +1,17 @@
-//! `leasehold hot`: prints the load of nodes, tables and keys, and proposes where to split tables.
-//!
-//! Nodes add up the cost of their requests in *windows* of 10 s, and the command asks a running
-//! instance for the latest one. With `--file` it computes the same key statistics from a list of
-//! keys instead.
+//! The report of `leasehold hot` for a terminal.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
-use leasehold_daemon::api_client::Client;
 use leasehold_daemon::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, Window,
 };
-use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
-use leasehold_input::key_list;
 use leasehold_sim::cluster::{READ_COST, WRITE_COST};
 use leasehold_sketch::key::MAX_KEY_LEN;
-use leasehold_sketch::quantiles::MAX_WEIGHT;
-use leasehold_sketch::split::WeightDistribution;
-use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
-use serde::Serialize;
 
-use crate::args::input_file::Input;
-use crate::args::source::InstanceArgs;
-use crate::output::live::exit_on_signal;
-use crate::output::{
-    CommandError, Context, Table, count, counted, decimal, print_message, print_with,
-    short_duration, utc_seconds, warn, write_json,
-};
-
-/// How often `--watch` asks the instance for new statistics.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The longest time that the command waits for the nodes to report the requests of the current 10 s
-/// window.
-const MAX_WAIT: Duration = Duration::from_secs(12);
-
-/// Show the load of nodes, tables and keys, and where to split
-///
-/// The command queries a running instance. Each node adds up the cost of its requests in windows of
-/// 10 s. With simulated clients, a read costs 1 and a write costs 4. These sums are exact, but the
-/// shares of single keys are estimated from a sample.
-///
-/// The report covers the latest window that had requests, and says how old it is. If the node
-/// processes have not reported any requests yet, the command waits until the current window ends.
-///
-/// With --file, the command instead finds the hot keys and split points in a file of any size.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  leasehold hot
-  leasehold hot table/7 --parts 16
-  leasehold hot --watch
-  leasehold hot --file keys.txt --parts 16
-  cut -f 2 access.log | leasehold hot --file - --json
-
-The file has one key per line, optionally followed by a tab and an integer
-weight. Spaces around a key are ignored. Write binary keys in hexadecimal.")]
-pub(crate) struct Hot {
-    /// Show only this table, for example table/7 or zone/1
-    table: Option<ObjectId>,
-    #[command(flatten)]
-    instance: InstanceArgs,
-    /// Number of tables to show
-    #[arg(long, value_name = "N", default_value = "10", conflicts_with = "table",
-        value_parser = clap::value_parser!(u64).range(1..=100))]
-    top: u64,
-    /// Number of parts of equal weight to split a table into
-    #[arg(long, value_name = "N", default_value = "16",
-        value_parser = clap::value_parser!(u64).range(1..=100))]
-    parts: u64,
-    /// Read keys from this file. `-` is standard input
-    #[arg(long, value_name = "FILE",
-        conflicts_with_all = ["table", "top", "watch", "url", "token_file", "data"])]
-    file: Option<PathBuf>,
-    /// Print each new window with requests until interrupted
-    #[arg(long)]
-    watch: bool,
-    /// Show more columns: holders of the hottest partitions, and number of hot keys
-    #[arg(long, conflicts_with_all = ["table", "file", "json"])]
-    wide: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-/// Response of `/v1/hot` or `/v1/hot/{table}`.
-enum HotResponse {
-    All(HotTables),
-    One(HotTableDetails),
-}
-
-impl HotResponse {
-    fn window(&self) -> Option<Window> {
-        match self {
-            Self::All(hot) => hot.window,
-            Self::One(hot) => hot.window,
-        }
-    }
-
-    /// How long to wait until the node processes report their current requests. `None` if the
-    /// response already has requests, or if no such report is expected.
-    fn time_to_wait(&self) -> Option<Duration> {
-        let (is_empty, next_report_in_ms) = match self {
-            Self::All(hot) => (hot.tables.is_empty(), hot.next_report_in_ms),
-            Self::One(hot) => (hot.table.partitions.is_empty(), hot.next_report_in_ms),
-        };
-        let wait_ms = next_report_in_ms.filter(|_| is_empty)?;
-        Some(Duration::from_millis(wait_ms).min(MAX_WAIT))
-    }
-}
-
-impl Hot {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        if let Some(file) = &self.file {
-            let statistics = read_keys(&Input::new(file.clone()), self.parts as usize)?;
-            return print_with(|out| {
-                if self.json {
-                    write_json(out, &statistics)
-                } else {
-                    print_key_file(out, &statistics, self.parts)
-                }
-            });
-        }
-        let client = self.instance.open()?;
-        if self.watch {
-            self.follow(&client)
-        } else {
-            self.print(&self.fetch_requests(&client)?)
-        }
-    }
-
-    /// Fetches the statistics. If they show no requests, the nodes may just not have reported yet,
-    /// so it waits for their next report and fetches again.
-    #[allow(clippy::disallowed_methods, reason = "waits for another process")]
-    fn fetch_requests(&self, client: &Client) -> Result<HotResponse, CommandError> {
-        let response = self.fetch(client)?;
-        let Some(wait) = response.time_to_wait() else {
-            return Ok(response);
-        };
-        print_message(&format!(
-            "no requests are reported yet: waiting {} s for the end of the present window",
-            decimal(wait.as_secs_f64(), 0)
-        ));
-        std::thread::sleep(wait);
-        self.fetch(client)
-    }
-
-    fn fetch(&self, client: &Client) -> Result<HotResponse, CommandError> {
-        let top = self.top.to_string();
-        let parts = self.parts.to_string();
-        let parts = ("parts", &*parts);
-        Ok(match self.table {
-            Some(table) => HotResponse::One(client.get(&format!("/v1/hot/{table}"), &[parts])?),
-            None => HotResponse::All(client.get("/v1/hot", &[("top", &top), parts])?),
-        })
-    }
-
-    fn print(&self, response: &HotResponse) -> Result<(), CommandError> {
-        print_with(|out| match response {
-            HotResponse::All(hot) if self.json => write_json(out, hot),
-            HotResponse::One(hot) if self.json => write_json(out, hot),
-            _ if response.window().is_none() => writeln!(
-                out,
-                "No statistics yet. Nodes report their requests every 10 s of cluster time. To \
-                 simulate clients, use `leasehold run --requests 2000`, or send requests to \
-                 node processes with `leasehold replay`."
-            ),
-            HotResponse::All(hot) => print_all(out, hot, self.wide),
-            HotResponse::One(hot) => print_one(out, hot, self.parts),
-        })
-    }
-
-    /// Prints each new window until interrupted.
-    #[allow(clippy::disallowed_methods, reason = "waits for another process")]
-    fn follow(&self, client: &Client) -> Result<(), CommandError> {
-        exit_on_signal()?;
-        let mut previous = self.fetch(client)?;
-        self.print(&previous)?;
-        let mut shown = previous.window();
-        loop {
-            std::thread::sleep(POLL_INTERVAL);
-            let latest = self.fetch(client)?;
-            // The nodes report a window one after another, so it is printed one poll after it first
-            // appears.
-            if previous.window() != shown {
-                shown = previous.window();
-                if !self.json {
-                    print_with(|out| writeln!(out))?;
-                }
-                // Prefer the latest response, which is more complete. In a fast simulation it may
-                // already describe a later window, and then the previous response is printed.
-                let is_current = latest.window() == shown;
-                self.print(if is_current { &latest } else { &previous })?;
-            }
-            previous = latest;
-        }
-    }
-}
+use crate::commands::hot::key_file::KeyFileStatistics;
+use crate::output::{Table, count, counted, decimal, short_duration, utc_seconds};
 
 /// Keys with more characters than this are shortened in the list of hot keys.
 const MAX_KEY_CHARS: usize = 40;
@@ -208,7 +21,7 @@ const MAX_KEY_CHARS: usize = 40;
 const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
-fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
+pub(super) fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
     let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
     let cost = count(hot.cost);
     if hot.tables.is_empty() {
@@ -243,7 +56,7 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
 }
 
 /// Prints the partitions and keys of one table.
-fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
+pub(super) fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
     let table = &hot.table;
     let cost = count(table.cost);
     let share = percent(table.share);
@@ -275,7 +88,7 @@ fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Res
 }
 
 /// Prints the statistics of `--file`.
-fn print_key_file(
+pub(super) fn print_key_file(
     out: &mut impl Write,
     statistics: &KeyFileStatistics,
     parts: u64,
@@ -509,51 +322,10 @@ fn shorten_key(key: &str, max: usize) -> String {
     format!("{begin}…{end}")
 }
 
-/// Statistics of the keys in a file.
-#[derive(Debug, Serialize)]
-struct KeyFileStatistics {
-    /// The number of non-empty lines, each of which has one key.
-    lines: u64,
-    /// Sum of the weights of all keys.
-    weight: u64,
-    /// Number of keys longer than [`MAX_KEY_LEN`].
-    truncated: u64,
-    /// Hot keys and split points.
-    keys: KeyDistribution,
-}
-
-/// Reads one key per line, optionally with a tab and a weight.
-fn read_keys(input: &Input, parts: usize) -> Result<KeyFileStatistics, CommandError> {
-    let name = input.name();
-    let mut statistics = TableStatistics::new(StatisticsMode::Weight);
-    let mut truncated = 0;
-    let mut add = |key: &str, weight| {
-        let sum = statistics.weight().checked_add(weight);
-        if sum.is_none_or(|sum| sum > MAX_WEIGHT) {
-            return Err(format!("the sum of all weights is above {MAX_WEIGHT}"));
-        }
-        truncated += u64::from(key.len() > MAX_KEY_LEN);
-        statistics.add(key.as_bytes(), weight);
-        Ok(())
-    };
-    let lines = key_list::read(&mut input.open()?, &mut add).context(&name)?;
-    if lines.keys == 0 {
-        return Err(CommandError::with_context(&name, "the file has no keys"));
-    }
-    if let Some(warning) = lines.warning() {
-        warn(format_args!("{name}: {warning}"));
-    }
-    Ok(KeyFileStatistics {
-        lines: lines.keys,
-        weight: statistics.weight(),
-        truncated,
-        keys: KeyDistribution::new(&WeightDistribution::of([&statistics], 1), parts),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use leasehold_daemon::server::api::KeyCost;
+    use leasehold_format::model::ids::ObjectId;
 
     use super::*;
     use crate::output::assert_fits_80_columns;

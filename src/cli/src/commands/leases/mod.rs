@@ -3,6 +3,8 @@
 //! The leases come from a running instance or straight from a store. They can also be read at an
 //! earlier revision or time, as long as the store keeps that history.
 
+mod text;
+
 use std::io::{self, IsTerminal, Write};
 use std::num::NonZero;
 
@@ -10,7 +12,7 @@ use clap::Args;
 use leasehold_daemon::api_client::Client;
 use leasehold_daemon::live_event::LeaseInfo;
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
-use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
+use leasehold_daemon::server::api::{self, LeaseDetails};
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
@@ -23,17 +25,14 @@ use serde::Deserialize;
 use crate::args::input_file::read_line;
 use crate::args::parse_revision;
 use crate::args::source::{Source, SourceArgs};
+use crate::commands::leases::text::{describe_change, print_list, print_one};
 use crate::commands::records::warn_of_doubt;
 use crate::output::live::exit_on_signal;
 use crate::output::{
-    CommandError, Table, count, counted, print_message, print_with, relative_time,
-    stdout_is_terminal, utc, utc_seconds, warn, write_json,
+    CommandError, count, counted, print_message, print_with, utc, warn, write_json,
 };
 
-/// Maximum number of leases that are listed on a terminal. A pipe or a file gets all of them.
-const MAX_TERMINAL_ROWS: usize = 100;
-
-/// How often a listing is read before the command gives up. A listing of several pages fails if the
+/// How often the leases are read before the command gives up. A list of several pages fails if the
 /// instance compacts its revision before the last page is read.
 const MAX_ATTEMPTS: u32 = 3;
 
@@ -97,29 +96,31 @@ impl Leases {
         let source = self.source.open()?;
         let at = self.at.map(|at| find_revision(&source, at)).transpose()?;
         let revision = at.map_or(self.revision, |(revision, _)| Some(revision));
-        let print_time = |out: &mut _, time, revision| match at {
-            Some(_) => describe_past_time(out, time, revision),
-            None => describe_time(out, &source, time, revision),
+        // The last line names the time that states and relative times refer to.
+        let print_time = |out: &mut dyn Write, time, revision| {
+            let time = utc(ClusterTime::from_millis(time));
+            let time = match (at, &source) {
+                (Some(_), _) => format!("at {time} UTC"),
+                (None, Source::Instance(_)) => format!("cluster time {time} UTC"),
+                (None, Source::Store(_)) => format!("cluster time {time} UTC, the last heartbeat"),
+            };
+            writeln!(out, "{time}; revision {}", count(revision))
         };
         let Some(GroupSelection::Group(group)) = self.selection else {
-            let mut listing = self.list(&source, revision)?;
-            warn_of_doubt(listing.doubt.as_deref());
+            let mut list = self.list(&source, revision)?;
+            warn_of_doubt(list.doubt.as_deref());
             if let Some((_, time)) = at {
-                listing.time = time.millis();
-                for entry in &mut listing.leases {
+                list.time = time.millis();
+                for entry in &mut list.leases {
                     entry.state = LeaseState::at(&entry.lease, time);
                 }
             }
             return print_with(|out| {
                 if self.json {
-                    print_json(out, &listing)
+                    print_json(out, &list)
                 } else {
-                    print_listing(out, &listing, self.wide)?;
-                    print_time(
-                        out,
-                        ClusterTime::from_millis(listing.time),
-                        listing.revision,
-                    )
+                    print_list(out, &list, self.wide)?;
+                    print_time(out, list.time, list.revision)
                 }
             });
         };
@@ -143,7 +144,7 @@ impl Leases {
                 write_json(out, &lease)
             } else {
                 print_one(out, &lease)?;
-                print_time(out, ClusterTime::from_millis(lease.time), lease.revision)
+                print_time(out, lease.time, lease.revision)
             }
         })
     }
@@ -151,27 +152,22 @@ impl Leases {
     /// The selected leases, now or at a revision.
     fn list(&self, source: &Source, revision: Option<u64>) -> Result<api::Leases, CommandError> {
         let holder = self.holder.as_deref();
-        let listing = read_all(source, holder, revision);
+        let list = read_all(source, holder, revision);
         // Check the name in `--holder` only if no lease was found, because a node that was removed
         // from the cluster can still have leases.
-        if !listing
-            .as_ref()
-            .is_ok_and(|listing| !listing.leases.is_empty())
-        {
+        if !list.as_ref().is_ok_and(|list| !list.leases.is_empty()) {
             self.check_holder(|| source.nodes())?;
         }
-        let mut listing = listing?;
+        let mut list = list?;
         if self.selection.is_some() {
-            listing
-                .leases
-                .retain(|entry| self.selects(entry.lease.group));
+            list.leases.retain(|entry| self.selects(entry.lease.group));
         }
         match self.selection {
-            Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
+            Some(GroupSelection::Object(object)) if list.leases.is_empty() => {
                 let on = holder.map(|name| format!(" on {name}")).unwrap_or_default();
                 Err(CommandError::Failed(format!("{object} has no lease{on}")))
             }
-            _ => Ok(listing),
+            _ => Ok(list),
         }
     }
 
@@ -197,9 +193,9 @@ impl Leases {
 
 /// Whether a table, zone or partition has a lease now.
 pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
-    let listing = read_all(source, None, None)?;
+    let list = read_all(source, None, None)?;
     let range = selection.range();
-    Ok(listing
+    Ok(list
         .leases
         .iter()
         .any(|entry| range.contains(&entry.lease.group)))
@@ -245,143 +241,42 @@ fn read_all(
             revision: at.and_then(NonZero::new),
         })
     };
-    let read_rest = |mut listing: api::Leases| {
-        while let Some(after) = listing.next {
+    let read_rest = |mut list: api::Leases| {
+        while let Some(after) = list.next {
             let page = read_page(Some(after))?;
             let is_repeated = page.next.is_some_and(|next| next.id <= after.id);
-            if page.revision != listing.revision || is_repeated {
+            if page.revision != list.revision || is_repeated {
                 let why = "the pages of the leases don't fit together: check that the instance has \
                            this release, and that no proxy drops the parameters of /v1/leases";
                 return Err(CommandError::Failed(why.to_owned()));
             }
-            listing.next = page.next;
-            listing.leases.extend(page.leases);
+            list.next = page.next;
+            list.leases.extend(page.leases);
         }
-        Ok(listing)
+        Ok(list)
     };
     for _ in 1..MAX_ATTEMPTS {
-        if let Ok(listing) = read_rest(read_page(None)?) {
-            return Ok(listing);
+        if let Ok(list) = read_rest(read_page(None)?) {
+            return Ok(list);
         }
     }
     read_rest(read_page(None)?)
 }
 
 /// Prints the response of `GET /v1/leases` without `next`, and with one lease per line.
-fn print_json(out: &mut dyn Write, listing: &api::Leases) -> io::Result<()> {
-    let api::Leases { revision, time, .. } = listing;
+fn print_json(out: &mut dyn Write, list: &api::Leases) -> io::Result<()> {
+    let api::Leases { revision, time, .. } = list;
     write!(
         out,
         "{{\"revision\":{revision},\"time\":{time},\"leases\":["
     )?;
-    lease_entries::write_elements(out, &listing.leases)?;
+    lease_entries::write_elements(out, &list.leases)?;
     out.write_all(b"\n]")?;
-    if let Some(doubt) = &listing.doubt {
+    if let Some(doubt) = &list.doubt {
         out.write_all(b",\"doubt\":")?;
         serde_json::to_writer(&mut *out, doubt)?;
     }
     out.write_all(b"}\n")
-}
-
-fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
-    let max_rows = if stdout_is_terminal() {
-        MAX_TERMINAL_ROWS
-    } else {
-        usize::MAX
-    };
-    let rows = listing.leases.get(..max_rows).unwrap_or(&listing.leases);
-    let now = ClusterTime::from_millis(listing.time);
-    let start = |entry: &LeaseEntry| entry.lease.start.time();
-    let expiration = |entry: &LeaseEntry| entry.lease.expiration.time();
-    if !rows.is_empty() {
-        Table::of(rows)
-            .left("partition", |entry| entry.lease.group.to_string())
-            .left("holder", |entry| entry.lease.holder_name.to_string())
-            .left("state", |entry| entry.state.to_string())
-            .left("start", |entry| relative_time(start(entry), now))
-            .left("start (UTC)", |entry| utc(start(entry)))
-            .only_if(wide)
-            .left("expiration", |entry| relative_time(expiration(entry), now))
-            .left("expiration (UTC)", |entry| utc(expiration(entry)))
-            .only_if(wide)
-            .left("next holder", |entry| {
-                match &entry.lease.proposed_candidate {
-                    Some(name) => name.to_string(),
-                    None => String::new(),
-                }
-            })
-            .only_if(wide)
-            .write(out)?;
-        writeln!(out)?;
-    }
-    let total = listing.leases.len();
-    if total > rows.len() {
-        writeln!(
-            out,
-            "{} more. Name a table or a --holder, or use a pipe to get them all.",
-            counted((total - rows.len()) as u64, "lease")
-        )?;
-    }
-    let in_state = |state| {
-        let leases = listing.leases.iter();
-        count(leases.filter(|entry| entry.state == state).count() as u64)
-    };
-    writeln!(
-        out,
-        "{}: {} accepted, {} waiting, {} denied, {} expired",
-        counted(total as u64, "lease"),
-        in_state(LeaseState::Accepted),
-        in_state(LeaseState::Waiting),
-        in_state(LeaseState::Denied),
-        in_state(LeaseState::Expired),
-    )
-}
-
-fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
-    let lease = &one.lease;
-    let next = lease.proposed_candidate.as_deref();
-    let now = ClusterTime::from_millis(one.time);
-    let time = |time| format!("{}, {} UTC", relative_time(time, now), utc(time));
-    let lines = [
-        ("partition", lease.group.to_string()),
-        (
-            "holder",
-            format!("{} ({})", lease.holder_name, lease.holder_id),
-        ),
-        ("state", one.state.to_string()),
-        ("start", time(lease.start.time())),
-        ("expiration", time(lease.expiration.time())),
-        (
-            "fencing token",
-            format!("{}, the start of the lease", lease.start),
-        ),
-        ("next holder", next.unwrap_or("none proposed").to_owned()),
-    ];
-    for (name, value) in lines {
-        writeln!(out, "{name:<13}  {value}")?;
-    }
-    writeln!(out)
-}
-
-/// Prints the time that states and relative times refer to.
-fn describe_time(
-    out: &mut impl Write,
-    source: &Source,
-    time: ClusterTime,
-    revision: u64,
-) -> io::Result<()> {
-    let origin = match source {
-        Source::Instance(_) => "",
-        Source::Store(_) => ", the last heartbeat",
-    };
-    let time = utc(time);
-    let revision = count(revision);
-    writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
-}
-
-/// Prints the time that states and relative times refer to, if the user has chosen it.
-fn describe_past_time(out: &mut impl Write, time: ClusterTime, revision: u64) -> io::Result<()> {
-    writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
 
 /// The events of `/v1/events` that `leases --watch` prints.
@@ -450,73 +345,5 @@ impl Leases {
             })?;
         }
         Err(failed(&"the instance has ended"))
-    }
-}
-
-fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
-    let LeaseInfo {
-        revision,
-        time,
-        lease,
-    } = change;
-    let time = ClusterTime::from_millis(*time);
-    let group = lease.group;
-    let holder = &lease.holder_name;
-    let change = format!("{name}  {group}  {holder}  rev {revision}");
-    if !wide {
-        return format!("{}  {change}", utc_seconds(time));
-    }
-    let start = lease.start.time();
-    let age = relative_time(start, time);
-    format!("{}  {change}  start {age}, {} UTC", utc(time), utc(start))
-}
-
-#[cfg(test)]
-mod tests {
-    use leasehold_format::model::hlc::HybridTimestamp;
-    use leasehold_format::model::ids::NodeId;
-    use leasehold_format::model::lease::Lease;
-
-    use super::*;
-    use crate::output::assert_fits_80_columns;
-
-    #[test]
-    fn default_output_fits_80_columns() {
-        let time = 1_774_000_000_123;
-        let lease = Lease {
-            group: "table/123456789/10000".parse().unwrap(),
-            holder_name: "node100000".into(),
-            holder_id: NodeId::from_halves(u64::MAX, u64::MAX),
-            start: HybridTimestamp::new(time - 200 * 86_400_000 - 84_000_000, 65_535).unwrap(),
-            expiration: HybridTimestamp::new(time + 119_000, 0).unwrap(),
-            accepted: true,
-            prolongable: true,
-            proposed_candidate: Some("node100000".into()),
-        };
-        let details = LeaseDetails::new(87_654_321, ClusterTime::from_millis(time), lease.clone());
-        let listing = api::Leases {
-            revision: 87_654_321,
-            time,
-            leases: vec![
-                LeaseEntry {
-                    state: details.state,
-                    changed: None,
-                    lease: lease.clone(),
-                };
-                3
-            ],
-            next: None,
-            doubt: None,
-        };
-        let mut text = Vec::new();
-        print_listing(&mut text, &listing, false).unwrap();
-        print_one(&mut text, &details).unwrap();
-        assert_fits_80_columns(&String::from_utf8(text).unwrap());
-        let change = LeaseInfo {
-            revision: 87_654_321,
-            time,
-            lease,
-        };
-        assert_fits_80_columns(&describe_change("elected", &change, false));
     }
 }
