@@ -67,18 +67,34 @@ fn report_says_what_was_not_checked() {
     let scenario = "duration = '1m'\ncluster = { tables = 2 }";
     std::fs::write(folder.path().join("s.toml"), scenario).unwrap();
     assert!(!stdout_of(folder.path(), 0, "check s.toml").contains("NOT CHECKED"));
-    for (flags, omission) in [
-        ("--network-delay 2s", "slow-settings"),
-        ("--do restart-driver+down+1h", "no-driver"),
-        ("--do crash-node+on+denial", "no-trigger"),
+    for (flags, unchecked, omission) in [
+        (
+            "--network-delay 2s",
+            "No seed could check availability",
+            "availability, because",
+        ),
+        (
+            "--do restart-driver+down+1h",
+            "No recovery was seen",
+            "availability at the end",
+        ),
+        (
+            "--do crash-node+on+denial",
+            "`crash-node` never happened: its event did not occur",
+            "an operation with `on`",
+        ),
     ] {
         let report = stdout_of(folder.path(), 1, &format!("check s.toml {flags}"));
         assert!(
             report.contains("of s.toml, but ") && report.contains("\nNOT CHECKED: "),
             "{report}"
         );
+        let omitted = format!("In 1 seed, the checker could not check {omission}");
+        assert!(report.contains(&omitted), "{report}");
+        assert_eq!(report.matches("the checker could not").count(), 1);
         let report = json_of(folder.path(), 1, &format!("check s.toml {flags} --json"));
-        assert_eq!(report["omissions"], serde_json::json!({ omission: 1 }));
+        let first = report["unchecked"][0].as_str().unwrap();
+        assert!(first.starts_with(unchecked), "{first}");
     }
 }
 

@@ -112,8 +112,7 @@ const FIRST_AUDIT: Duration = Duration::from_secs(120);
 
 /// Something that a run could not check, although a user would expect it to. Reports list these, so
 /// that a run without a violation does not seem to prove more than it does.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Omission {
     /// Availability was not checked, because the scenario's store or network is so slow that
     /// renewals can be too late even without faults.

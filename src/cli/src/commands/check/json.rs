@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::build_info;
 use crate::commands::check::metrics::{distributions, fault_counts, p99, usual_counts};
 use crate::commands::check::report::{CampaignInfo, ViolationReport};
-use crate::commands::check::text::{exemptions, omissions};
+use crate::commands::check::text::exemptions;
 use crate::commands::check::verdict;
 
 pub(crate) fn to_json(
@@ -50,7 +50,6 @@ pub(crate) fn to_json(
         "operations": operations,
         "checks": checks,
         "partition_time": summary.partition_time,
-        "omissions": omissions(info, summary).collect::<std::collections::BTreeMap<_, _>>(),
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
         "misread_batches": summary.measures.misread_batches,

@@ -303,10 +303,14 @@ pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Ve
         text,
     };
     let mut findings = Vec::new();
-    for (omission, seeds) in omissions(info, summary) {
+    for (omission, seeds) in &summary.omissions {
+        // With random faults, it is common that the event which triggers an operation never occurs.
+        if *omission == Omission::NoTrigger && info.has_random_schedule {
+            continue;
+        }
         findings.push(warning(paragraph(&format!(
             "In {}, the checker could not check {}.",
-            counted(seeds, "seed"),
+            counted(*seeds, "seed"),
             omission.description()
         ))));
     }
@@ -385,19 +389,6 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
         let _ = write!(text, "\n{}", table.text());
     }
     text
-}
-
-/// The checks that had to be skipped, each with the number of affected seeds. An operation whose
-/// triggering event never occurred is not reported for random faults, where that is common.
-pub(super) fn omissions(
-    info: &CampaignInfo<'_>,
-    summary: &CampaignSummary,
-) -> impl Iterator<Item = (Omission, u64)> {
-    let all = summary
-        .omissions
-        .iter()
-        .map(|(omission, seeds)| (*omission, *seeds));
-    all.filter(|(omission, _)| *omission != Omission::NoTrigger || !info.has_random_schedule)
 }
 
 /// A sentence if the store has stopped, or could have with other voters. Otherwise empty.
