@@ -21,13 +21,14 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::LoadReport;
-use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_format::model::time::{ClusterTime, DurationExt, as_micros};
 use leasehold_metadata::outages::{MAX_PLANNED_MOVE, Outage};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::{BATCH_KEY, delta_key};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::Action;
 use leasehold_sketch::statistics::KeySnapshot;
+use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
@@ -164,7 +165,7 @@ pub struct RunMetrics {
 
 /// How the interruptions of a run have affected one table or distribution zone. For several runs,
 /// each field has the highest value of any run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct ObjectOutage {
     /// How many partitions the table or zone has at the end of the run. 0 if it was dropped.
     pub partitions: u32,
@@ -173,6 +174,7 @@ pub struct ObjectOutage {
     /// How many of the interrupted partitions were still unserved at the end of the run.
     pub unserved_at_end: u32,
     /// The longest single interruption of any of the partitions.
+    #[serde(rename = "longest_us", with = "as_micros")]
     pub longest: Duration,
 }
 

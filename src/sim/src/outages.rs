@@ -14,6 +14,7 @@ use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{Outage, OutageCause};
 use leasehold_scenario::Action;
+use serde::{Serialize, Serializer};
 
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
@@ -25,7 +26,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(1);
 
 /// How well the outages that the drivers have recorded agree with those that really happened, in
 /// one run or in many.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct OutageScore {
     /// How many outages of more than a second have really happened. One that is still going on at
     /// the end counts only if a driver has had enough time to record it.
@@ -44,7 +45,26 @@ pub struct OutageScore {
     /// Counts the real outages of more than a second by the fault that was injected and the cause
     /// that the driver has recorded. The cause is `None` if the driver has missed the outage. Only
     /// runs with a single operation count, because only there the true cause is certain.
-    pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
+    #[serde(serialize_with = "causes_as_list")]
+    pub causes: CauseCounts,
+}
+
+type CauseCounts = BTreeMap<(Action, Option<OutageCause>), u64>;
+
+fn causes_as_list<S: Serializer>(causes: &CauseCounts, to: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Entry {
+        operation: Action,
+        cause: Option<OutageCause>,
+        fits: bool,
+        periods: u64,
+    }
+    to.collect_seq(causes.iter().map(|(&(operation, cause), &periods)| Entry {
+        operation,
+        cause,
+        fits: cause.is_some_and(|cause| fits(operation, cause)),
+        periods,
+    }))
 }
 
 impl OutageScore {

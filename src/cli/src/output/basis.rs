@@ -4,6 +4,7 @@
 //! if it is neither stored nor given by the user, and the answer marks it with `*`. This module
 //! also loads the existing cluster of `--data` or `--url`, from which a simulation can start.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, key_named, load_scenario, scenario_of_entries};
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_stores::backup::BackupReader;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::source::{Source, connect_or_open};
@@ -125,6 +127,18 @@ impl ClusterArgs {
 pub(crate) struct Basis {
     pub scenario: Scenario,
     pub settings: Settings,
+}
+
+/// The field `settings` of a JSON report.
+#[derive(Default, Serialize)]
+pub(crate) struct SettingsJson {
+    /// A value is `None` if it is not set, or differs between seeds or between tables.
+    values: BTreeMap<&'static str, Option<Value>>,
+    /// The names of the tables and zones for each number of replicas, if these numbers differ.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    by_replicas: BTreeMap<usize, Vec<String>>,
+    assumed: Vec<&'static str>,
+    notes: Vec<String>,
 }
 
 impl Basis {
@@ -316,31 +330,23 @@ impl Basis {
         ))
     }
 
-    /// Adds the settings in `names` to a JSON report, as `settings.values`, `settings.assumed` and
-    /// `settings.notes`.
-    pub(crate) fn add_to_json(&self, names: &[&str], mut answer: Value) -> Value {
-        let mut assumed = Vec::new();
+    /// The settings in `names`, for a JSON report.
+    pub(crate) fn to_json(&self, names: &[&str]) -> SettingsJson {
+        let mut json = SettingsJson::default();
+        if names.contains(&"replicas") {
+            json.by_replicas.extend(self.different_replicas());
+        }
         for (key, is_drawn) in self.keys(names) {
-            answer["settings"]["values"][key.name] =
-                key.value(&self.scenario).filter(|_| !is_drawn).into();
+            let is_mixed = key.name == "replicas" && !json.by_replicas.is_empty();
+            let value = key.value(&self.scenario).filter(|_| !is_drawn && !is_mixed);
+            json.values.insert(key.name, value);
             if self.settings.is_assumed(key.name) && !is_drawn {
-                assumed.push(key.name);
+                json.assumed.push(key.name);
             }
         }
-        for (replicas, objects) in self
-            .different_replicas()
-            .into_iter()
-            .filter(|_| names.contains(&"replicas"))
-        {
-            answer["settings"]["values"]["replicas"] = Value::Null;
-            answer["settings"]["by_replicas"][replicas.to_string()] = objects.into();
-        }
-        answer["settings"]["assumed"] = assumed.into();
-        answer["settings"]["notes"] = self
-            .notes(names)
-            .map(|note| note.replace('\n', " "))
-            .collect();
-        answer
+        json.notes
+            .extend(self.notes(names).map(|note| note.replace('\n', " ")));
+        json
     }
 
     /// The keys of the settings in `names`. The flag is true if each seed chooses the value of that

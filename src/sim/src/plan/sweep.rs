@@ -475,7 +475,9 @@ impl Cell {
     }
 }
 
-fn verdict_or_invalid<S: serde::Serializer>(
+/// Serializes [`Cell::verdict`].
+#[doc(hidden)]
+pub fn verdict_or_invalid<S: serde::Serializer>(
     verdict: &Option<Verdict>,
     to: S,
 ) -> Result<S::Ok, S::Error> {

@@ -1,20 +1,20 @@
 //! The flags of `leasehold check`, and what follows directly from them.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::{Action, Scenario, Source};
 use leasehold_sim::campaign::{DEFAULT_SEEDS, run_duration};
 use leasehold_sim::transcript::Filter;
 use leasehold_text::duration;
 
 use crate::args::operations::OperationArgs;
-use crate::args::shell::flag;
+use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::stores::SimulatedStore;
 use crate::output::basis::ClusterArgs;
@@ -144,14 +144,18 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Name or file of the scenario. `None` if there are only the operations of `--do`.
-    pub(super) fn scenario_name(&self) -> Option<&str> {
-        let file = self
-            .given
-            .scenario
-            .as_deref()
-            .or(self.given.config.as_deref());
-        file.or(self.default_scenario())
+    /// Name or file of the scenario, or [`Source::UNNAMED`] if there are only the operations of
+    /// `--do`.
+    pub(super) fn scenario_name(&self) -> &str {
+        let file = self.given.scenario.as_ref().or(self.given.config.as_ref());
+        let name = file.map(String::as_str).or(self.default_scenario());
+        name.unwrap_or(Source::UNNAMED)
+    }
+
+    /// Whether the user asks about a stored cluster or certain operations. The report then names
+    /// the affected tables and zones.
+    pub(super) fn is_what_if(&self) -> bool {
+        self.cluster.flag().is_some() || !self.operations.texts.is_empty()
     }
 
     /// The scenario of a command line without a file and without operations.
@@ -169,37 +173,47 @@ impl Check {
         }
     }
 
-    /// The given flags that change the scenario, as on the command line, each after a space.
-    pub(super) fn scenario_flags(&self) -> String {
+    /// The command that prints the report of one seed.
+    pub(super) fn seed_command(&self, seed: u64) -> String {
+        let scenario = self.scenario.as_deref().or(self.default_scenario());
+        let scenario = scenario.map_or(String::new(), |name| format!(" {}", quoted(name)));
         let mut flags = self.given.flags.clone();
         flags.extend(self.given.config.clone().map(|file| ("config", file)));
         flags.extend(self.cluster.flag());
         flags.extend(self.run_for.map(|time| ("for", duration_text(time))));
-        flags.extend(
-            self.operations
-                .texts
-                .iter()
-                .map(|text| ("do", text.clone())),
-        );
-        flags
-            .iter()
-            .map(|(name, value)| flag(name, value))
-            .collect()
+        for text in &self.operations.texts {
+            flags.push(("do", text.clone()));
+        }
+        self.command(&scenario, &flags, seed)
     }
 
-    /// The flags that are still needed to replay a saved scenario file, each preceded by a space.
-    /// They select the existing cluster, whose leases are not in that file.
-    pub(super) fn data_flags(&self) -> String {
-        let Some((source, place)) = self.cluster.flag() else {
-            return String::new();
-        };
-        let replicas = self
-            .given
-            .flags
+    /// The command that prints all events of a seed.
+    pub(super) fn replay_command(&self, seed: u64) -> String {
+        self.seed_command(seed) + " --trace"
+    }
+
+    /// The command that prints the report of a seed that was saved as a scenario file. It still
+    /// selects an existing cluster, because its leases are not in that file.
+    pub(super) fn file_command(&self, file: &Path, seed: u64) -> String {
+        let mut flags = Vec::from_iter(self.cluster.flag());
+        if !flags.is_empty() {
+            let mut given = self.given.flags.iter();
+            flags.extend(given.find(|(name, _)| *name == "replicas").cloned());
+        }
+        self.command(&format!(" {}", file.display()), &flags, seed)
+    }
+
+    /// `scenario` is empty, or begins with a space.
+    fn command(&self, scenario: &str, flags: &[(&str, String)], seed: u64) -> String {
+        let flags: String = flags
             .iter()
-            .find(|(name, _)| *name == "replicas");
-        let replicas = replicas.map(|(name, value)| flag(name, value));
-        flag(source, &place) + &replicas.unwrap_or_default()
+            .map(|(name, value)| flag(name, value))
+            .collect();
+        let store = match self.store {
+            SimulatedStore::Memory => "",
+            SimulatedStore::Sled => " --store sled",
+        };
+        format!("leasehold check{scenario}{flags}{store} --replay {seed}")
     }
 
     /// Checks `--html` and the flags that filter its page. This is done before the runs, which can

@@ -11,9 +11,6 @@ use leasehold_sim::expectations::ExpectationResult;
 use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
-    if results.is_empty() {
-        return String::new();
-    }
     let mut text = Table::of(results)
         .left("expectation", name)
         .left("limit", limit)

@@ -8,7 +8,7 @@ use leasehold_scenario::{Limit, Measure};
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::verdict::Verdict;
 use leasehold_sim::worst_moments::Moment;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::commands::check::expectations;
 use crate::output::precise_duration;
@@ -18,6 +18,16 @@ use crate::output::precise_duration;
 pub(crate) struct Failure<'a> {
     result: &'a ExpectationResult,
     pub moment: Moment,
+}
+
+/// The data from which `page.js` marks a failure. Times are in microseconds.
+#[derive(Serialize)]
+pub(crate) struct FailureMark {
+    from: u64,
+    to: u64,
+    /// The place of the red line. For an outage, it is the time by which the outage had to end.
+    limit: u64,
+    label: String,
 }
 
 impl<'a> Failure<'a> {
@@ -58,9 +68,7 @@ impl<'a> Failure<'a> {
         format!("The {} of this seed is{partition} {time}.", self.name())
     }
 
-    /// The data from which `page.js` marks the failure. The red line is at `limit`, which for an
-    /// outage is the time by which it had to end.
-    pub(crate) fn to_json(self) -> Value {
+    pub(crate) fn mark(self) -> FailureMark {
         let Moment { from, to, .. } = self.moment;
         let limit_text = format!("limit: {}", expectations::limit(self.result));
         let (limit, label) = match (self.result.measure, self.result.limit) {
@@ -69,7 +77,12 @@ impl<'a> Failure<'a> {
             }
             _ => (from.micros(), format!("{}, {limit_text}", self.name())),
         };
-        json!({ "from": from.micros(), "to": to.micros(), "limit": limit, "label": label })
+        FailureMark {
+            from: from.micros(),
+            to: to.micros(),
+            limit,
+            label,
+        }
     }
 }
 

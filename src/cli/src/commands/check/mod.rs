@@ -24,20 +24,19 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Operation, Scenario, Source, keys};
+use leasehold_scenario::{Operation, Scenario, keys};
 use leasehold_sim::campaign::{Campaign, CampaignSummary, run_duration, set_run_duration};
-use leasehold_sim::verdict::{Demands, Verdict, has_random_faults, store_majority};
+use leasehold_sim::verdict::{Demands, Verdict, has_random_faults};
 
 use crate::args::operations::{EARLIER_OR_LONGER, warn_of_operations_before_their_node};
-use crate::args::shell::quoted;
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::args::Check;
+use crate::commands::check::json::CampaignJson;
 use crate::commands::check::progress::{Interrupt, Progress};
 use crate::commands::check::replay::{explain, print_transcript, save_scenario};
 use crate::commands::check::report::{CampaignInfo, ViolationReport};
-use crate::commands::check::stores::SimulatedStore;
 use crate::commands::scenarios;
-use crate::output::basis::{Basis, SIMULATED};
+use crate::output::basis::Basis;
 use crate::output::{self, CommandError, file, print_message, warn};
 
 impl Check {
@@ -64,7 +63,7 @@ impl Check {
             mut scenario,
             settings,
         } = basis;
-        let name = self.scenario_name().unwrap_or(Source::UNNAMED);
+        let name = self.scenario_name();
         let invalid = |error| self.given.error(error);
         self.given
             .check_timings(&settings, scenario.surroundings())?;
@@ -176,20 +175,20 @@ impl Check {
             failed.extend(summary.failed.clone());
         }
         failed.sort_by_key(|result| result.seed);
-        let info = self.campaign_info(basis, &summary, jobs, elapsed, &interrupt);
-        let violations: Vec<_> = failed
-            .into_iter()
-            .map(|result| self.investigate(scenario, result, &interrupt.is_set))
-            .collect();
-        let printed = self.print(basis, &info, &summary, &violations);
-        let unmet = info.verdict.first_unmet();
-        let seed = violations
+        let mut info = self.campaign_info(basis, summary, jobs, elapsed, &interrupt);
+        for result in failed {
+            let violation = self.investigate(scenario, result, &interrupt.is_set);
+            info.violations.push(violation);
+        }
+        let printed = self.print(&info);
+        let seed = info
+            .violations
             .first()
             .map(|report| report.result.seed)
-            .or_else(|| unmet?.worst_seed)
+            .or_else(|| info.verdict.first_unmet()?.worst_seed)
             .or(only_seed);
-        self.write_page(basis, seed, &info, &summary, &violations, &interrupt)?;
-        exit_result(&info, &interrupt, &violations).and(printed)
+        self.write_page(&info, seed, &interrupt)?;
+        exit_result(&info, &interrupt).and(printed)
     }
 
     /// The operations that the user has chosen. `--do` adds its operations after the scenario's.
@@ -203,80 +202,41 @@ impl Check {
         }
     }
 
-    fn campaign_info(
-        &self,
-        basis: &Basis,
-        summary: &CampaignSummary,
+    /// Judges the finished runs. The caller adds the reports of their violations.
+    fn campaign_info<'a>(
+        &'a self,
+        basis: &'a Basis,
+        summary: CampaignSummary,
         jobs: usize,
         elapsed: Duration,
         interrupt: &Interrupt,
-    ) -> CampaignInfo<'_> {
-        let scenario = &basis.scenario;
+    ) -> CampaignInfo<'a> {
         let demands = Demands {
-            scenario,
+            scenario: &basis.scenario,
             own_operations: self.own_operations(basis),
             allows_unchecked: self.allow_unchecked,
         };
         CampaignInfo {
-            scenario: self.scenario_name().unwrap_or(Source::UNNAMED),
-            data_flags: self.data_flags(),
-            model: scenario.model,
-            store_majority: store_majority(scenario, summary),
-            first_driver_host: scenario
-                .driver_hosts()
-                .into_iter()
-                .next()
-                .filter(|_| scenario.swarm.is_none()),
-            catalog: scenario
-                .initial_state
-                .as_ref()
-                .map(|state| state.catalog.clone()),
-            show_objects: self.cluster.flag().is_some() || !self.operations.texts.is_empty(),
-            verdict: Verdict::of(&demands, summary),
-            seeds: summary.seeds,
-            has_random_schedule: scenario.swarm.is_some(),
-            arguments: self
-                .scenario
-                .as_deref()
-                .or(self.default_scenario())
-                .map(|name| format!(" {}", quoted(name)))
-                .unwrap_or_default()
-                + &self.scenario_flags(),
-            store_flag: match self.store {
-                SimulatedStore::Memory => "",
-                SimulatedStore::Sled => " --store sled",
-            },
+            args: self,
+            basis,
+            verdict: Verdict::of(&demands, &summary),
+            summary,
+            violations: Vec::new(),
             jobs,
             elapsed,
             is_interrupted: interrupt.signal().is_some(),
-            show_all: self.all,
-            show_histograms: self.histograms,
-            show_invariants: self.invariants,
         }
     }
 
-    fn print(
-        &self,
-        basis: &Basis,
-        info: &CampaignInfo<'_>,
-        summary: &CampaignSummary,
-        violations: &[ViolationReport],
-    ) -> Result<(), CommandError> {
+    fn print(&self, info: &CampaignInfo<'_>) -> Result<(), CommandError> {
         expectations::warn_of_weak_limits(&info.verdict.expectations);
         if self.json {
-            let mut document = json::to_json(info, summary, violations.first());
-            if self.keep_going {
-                document["violations"] = violations
-                    .iter()
-                    .map(|found| json::report_to_json(info, found))
-                    .collect();
-            }
-            return output::print_json(&basis.add_to_json(SIMULATED, document));
+            return output::print_json(&CampaignJson::of(info));
         }
-        output::print(&match violations.first() {
-            Some(_) if self.keep_going => text::describe_all_violations(info, summary, violations),
-            Some(violation) => violation.to_text(info),
-            None => text::to_text(info, summary, basis),
+        output::print(&match info.violations.first() {
+            Some(_) if self.keep_going => text::describe_all_violations(info),
+            Some(violation) => violation.to_text(self),
+            None => text::to_text(info),
         })
     }
 
@@ -311,27 +271,22 @@ impl Check {
         if !result.is_stopped_early {
             summary.add(result.clone());
         }
-        let info = self.campaign_info(basis, &summary, 1, progress.finish(), &interrupt);
-        let violation = result.violation.is_some().then(|| ViolationReport {
-            explanation: explain(&drawn, self.store.factory(), &result),
-            result,
-            shrunk: None,
-            scenario_file: None,
-        });
+        let mut info = self.campaign_info(basis, summary, 1, progress.finish(), &interrupt);
+        if result.violation.is_some() {
+            info.violations.push(ViolationReport {
+                explanation: explain(&drawn, self.store.factory(), &result),
+                result,
+                shrunk: None,
+                scenario_file: None,
+            });
+        }
         let printed = if self.trace {
             Ok(())
         } else {
-            self.print(basis, &info, &summary, violation.as_slice())
+            self.print(&info)
         };
-        self.write_page(
-            basis,
-            Some(seed),
-            &info,
-            &summary,
-            violation.as_slice(),
-            &interrupt,
-        )?;
-        exit_result(&info, &interrupt, violation.as_slice()).and(printed)
+        self.write_page(&info, Some(seed), &interrupt)?;
+        exit_result(&info, &interrupt).and(printed)
     }
 }
 
@@ -341,12 +296,8 @@ fn end_of_operations(scenario: &Scenario) -> Duration {
     run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
 }
 
-fn exit_result(
-    info: &CampaignInfo<'_>,
-    interrupt: &Interrupt,
-    violations: &[ViolationReport],
-) -> Result<(), CommandError> {
-    match (violations, interrupt.signal()) {
+fn exit_result(info: &CampaignInfo<'_>, interrupt: &Interrupt) -> Result<(), CommandError> {
+    match (info.violations.as_slice(), interrupt.signal()) {
         ([], Some(signal)) => Err(CommandError::Stopped(signal)),
         ([], None) => verdict::to_result(&info.verdict),
         ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(

@@ -7,19 +7,18 @@ use leasehold_daemon::server::dashboard;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::Scenario;
-use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
 use maud::{Markup, PreEscaped, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use serde_json::Value;
 
-use crate::commands::check::failure::Failure;
+use crate::commands::check::failure::{Failure, FailureMark};
 use crate::commands::check::report::{self, CampaignInfo, ViolationReport};
 use crate::commands::check::text::{findings, violation_title};
 use crate::commands::check::{expectations, verdict};
+use crate::output::basis::SIMULATED;
 use crate::output::page::{Page, section};
 use crate::output::{count, counted};
 
@@ -30,13 +29,7 @@ pub(crate) struct SeedPage<'a> {
     pub scenario: &'a Scenario,
     pub filter: &'a Filter,
     pub chart: &'a SeedChart,
-    /// All violations that the command has found. The chart shows the first.
-    pub violations: &'a [ViolationReport],
     pub failure: Option<Failure<'a>>,
-    /// The results of all seeds.
-    pub summary: &'a CampaignSummary,
-    /// The assumptions of the simulation that are not settings.
-    pub notes: Vec<String>,
 }
 
 /// What `page.js` reads. Times are in microseconds.
@@ -47,19 +40,23 @@ struct ChartData<'a> {
     from: u64,
     until: Option<u64>,
     is_violated: bool,
-    failure: Option<Value>,
+    failure: Option<FailureMark>,
     lease_interval: u64,
     max_skew: u64,
 }
 
 impl SeedPage<'_> {
     fn report(&self) -> Option<&ViolationReport> {
-        self.violations.first()
+        self.info.violations.first()
     }
 
     pub(crate) fn to_html(&self) -> String {
         let violation = self.report().and_then(ViolationReport::violation);
-        let run = format!("{}, seed {}", self.info.scenario, self.scenario.seed);
+        let run = format!(
+            "{}, seed {}",
+            self.info.args.scenario_name(),
+            self.scenario.seed
+        );
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
             None if self.info.verdict.has_failed_expectation() => {
@@ -91,7 +88,7 @@ impl SeedPage<'_> {
             from: self.filter.from.micros(),
             until: self.filter.until.map(Duration::micros),
             is_violated,
-            failure: self.failure.map(Failure::to_json),
+            failure: self.failure.map(Failure::mark),
             lease_interval: self.scenario.timings.lease_interval.micros(),
             max_skew: self.scenario.timings.max_skew.micros(),
         };
@@ -117,7 +114,7 @@ impl SeedPage<'_> {
         format!(
             "This is seed {} of {} in the model {}{shortened}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
             scenario.seed,
-            self.info.scenario,
+            self.info.args.scenario_name(),
             scenario.model.name(),
             counted(partitions, "partition"),
             counted(scenario.cluster.nodes.into(), "node"),
@@ -150,7 +147,7 @@ impl SeedPage<'_> {
                 let text = broken.join("; ");
                 add("sentence bad", "Broken assumption", &format!("{text}."));
             }
-            for other in self.violations.iter().skip(1) {
+            for other in self.info.violations.iter().skip(1) {
                 let text = report::describe_failed_seed(&other.result);
                 add("sentence bad", "Also found", &format!("{text}."));
             }
@@ -173,7 +170,7 @@ impl SeedPage<'_> {
             if let Some(failure) = &self.failure {
                 add("", "Where", &failure.describe());
             }
-            for finding in findings(self.info, self.summary) {
+            for finding in findings(self.info) {
                 if finding.is_warning {
                     add("bad", "Warning", &finding.text);
                 } else {
@@ -182,12 +179,12 @@ impl SeedPage<'_> {
             }
         }
         add("run", "Run", &self.describe_run());
-        for note in &self.notes {
-            add("run", "Note", note);
+        for note in self.info.basis.notes(SIMULATED) {
+            add("run", "Note", &note);
         }
         let command = match self.report() {
-            Some(report) => report.replay_command(self.info),
-            None => self.info.replay_command(self.scenario.seed),
+            Some(report) => report.replay_command(self.info.args),
+            None => self.info.args.replay_command(self.scenario.seed),
         };
         add("command", "Replay", &command);
         html! { dl id="verdict" { @for item in items { (item) } } }
@@ -197,8 +194,8 @@ impl SeedPage<'_> {
     /// the seed in the chart.
     fn describe_expectation(&self, result: &ExpectationResult) -> String {
         let text = expectations::describe(result);
-        let seeds = counted(self.info.seeds, "seed");
-        match result.worst_seed.filter(|_| self.info.seeds > 1) {
+        let seeds = counted(self.info.summary.seeds, "seed");
+        match result.worst_seed.filter(|_| self.info.summary.seeds > 1) {
             Some(worst) => {
                 format!("{text}. That is the result of {seeds}, and the worst is seed {worst}.")
             }
@@ -222,7 +219,7 @@ impl SeedPage<'_> {
                     "To replay the violation, save this scenario as "
                     a download=(name) href={ "data:text/plain;charset=utf-8," (encoded) } { (name) }
                     ", and run "
-                    code class="command" { (self.info.file_command(&file, report.result.seed)) }
+                    code class="command" { (self.info.args.file_command(&file, report.result.seed)) }
                 }
                 pre id="scenario" { (text) }
             },

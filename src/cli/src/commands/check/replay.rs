@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_scenario::Scenario;
-use leasehold_sim::campaign::{Campaign, CampaignSummary, RunResult, StoreFactory, run};
+use leasehold_sim::campaign::{Campaign, RunResult, StoreFactory, run};
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
@@ -21,7 +21,6 @@ use crate::commands::check::report::{
     CampaignInfo, ViolationReport, violation_file_stem, violation_scenario,
 };
 use crate::commands::check::text::describe_violation;
-use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{CommandError, Context, file, print_message, stdout, warn};
 
 /// If a run is too long for its page, the page shows this much before and after a failure.
@@ -67,26 +66,20 @@ impl Check {
     /// report.
     pub(super) fn write_page(
         &self,
-        basis: &Basis,
-        seed: Option<u64>,
         info: &CampaignInfo<'_>,
-        summary: &CampaignSummary,
-        violations: &[ViolationReport],
+        seed: Option<u64>,
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
         let Some(file) = &self.html else {
             return Ok(());
         };
         let Some(seed) = seed else {
-            warn(
-                "no page is written, because no seed has failed: choose one with --replay"
-                    .to_owned(),
-            );
+            warn("no page is written, because no seed has failed: choose one with --replay");
             return Ok(());
         };
-        let report = violations.first();
+        let report = info.violations.first();
         let failure = Failure::of(&info.verdict);
-        let drawn = basis.scenario.for_seed(seed);
+        let drawn = info.basis.scenario.for_seed(seed);
         let mut filter = self.filter(&drawn)?;
         let affected = match report {
             Some(report) => report.violation().and_then(|violation| violation.group),
@@ -94,7 +87,7 @@ impl Check {
                 .verdict
                 .first_unmet()
                 .and_then(|result| result.worst_moment?.group)
-                .or(summary.measures.worst_moments.most_affected_group()),
+                .or(info.summary.measures.worst_moments.most_affected_group()),
         };
         filter.group = filter
             .group
@@ -126,7 +119,7 @@ impl Check {
             chart = record(&filter)?;
         }
         let Some(chart) = chart else {
-            warn("no page is written, because the run was interrupted".to_owned());
+            warn("no page is written, because the run was interrupted");
             return Ok(());
         };
         if let Some(group) = self.group
@@ -144,10 +137,7 @@ impl Check {
             scenario,
             filter: &filter,
             chart: &chart,
-            violations,
             failure,
-            summary,
-            notes: basis.notes(SIMULATED).collect(),
         };
         file::write(file, page.to_html().as_bytes(), self.force)?;
         print_message(&format!("wrote {}", file.display()));

@@ -2,76 +2,56 @@
 //! and scenario files with which a user can repeat them.
 
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_format::model::ids::NodeName;
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Scenario, StoreMajority};
-use leasehold_sim::campaign::RunResult;
-use leasehold_sim::check::Violation;
+use leasehold_sim::campaign::{CampaignSummary, RunResult};
+use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::shrink::ShrinkResult;
-use leasehold_sim::verdict::Verdict;
+use leasehold_sim::verdict::{Verdict, store_majority};
 
-/// What the report of `check` needs besides the results of the runs: the simulated cluster, the
-/// command line, and the real time that the runs took.
+use crate::commands::check::args::Check;
+use crate::output::basis::Basis;
+
+/// The results of a campaign, with the command line and the cluster that have led to them.
 pub(crate) struct CampaignInfo<'a> {
-    pub scenario: &'a str,
-    /// Whether each seed has faults at other times.
-    pub has_random_schedule: bool,
-    /// The arguments that a suggested `leasehold check` command needs to run the same scenario.
-    /// Each is preceded by a space.
-    pub arguments: String,
-    /// The flags that select an existing cluster, each preceded by a space. A command that replays
-    /// a saved scenario needs them, because the file does not contain the cluster's leases.
-    pub data_flags: String,
-    pub model: Model,
-    /// Whether the store has kept the majority of its voters.
-    pub store_majority: StoreMajority,
-    /// The node on which the active driver runs at the start, if drivers run on nodes.
-    pub first_driver_host: Option<NodeName>,
-    /// The tables and replicas of a stored cluster.
-    pub catalog: Option<Arc<Catalog>>,
+    pub args: &'a Check,
+    pub basis: &'a Basis,
+    pub summary: CampaignSummary,
     pub verdict: Verdict,
-    /// The number of finished runs on which the verdict rests.
-    pub seeds: u64,
-    /// Whether to name the affected tables and zones.
-    pub show_objects: bool,
-    /// The flag that selects the store, after a space. Empty for the default.
-    pub store_flag: &'static str,
+    /// The violations, with the lowest seed first. There are several only with `--keep-going`.
+    pub violations: Vec<ViolationReport>,
     pub jobs: usize,
+    /// The real time that the runs took.
     pub elapsed: Duration,
     pub is_interrupted: bool,
-    pub show_all: bool,
-    pub show_histograms: bool,
-    pub show_invariants: bool,
 }
 
 impl CampaignInfo<'_> {
-    /// The command that prints all events of a seed.
-    pub(crate) fn replay_command(&self, seed: u64) -> String {
-        self.seed_command(seed) + " --trace"
+    /// Whether each seed has faults at other times.
+    pub(crate) const fn has_random_schedule(&self) -> bool {
+        self.basis.scenario.swarm.is_some()
     }
 
-    /// The command that prints the report of a seed that was saved as a scenario file.
-    pub(crate) fn file_command(&self, file: &Path, seed: u64) -> String {
-        format!(
-            "leasehold check {}{}{} --replay {seed}",
-            file.display(),
-            self.data_flags,
-            self.store_flag
-        )
+    /// Whether the store has kept the majority of its voters.
+    pub(crate) fn store_majority(&self) -> StoreMajority {
+        store_majority(&self.basis.scenario, &self.summary)
     }
 
-    /// The command that prints the report of one seed.
-    pub(crate) fn seed_command(&self, seed: u64) -> String {
-        format!(
-            "leasehold check{}{} --replay {seed}",
-            self.arguments, self.store_flag
-        )
+    /// The tables and replicas of a stored cluster.
+    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+        Some(&self.basis.scenario.initial_state.as_ref()?.catalog)
+    }
+
+    /// The names of the invariants that the model does not promise to keep, each with the reason.
+    pub(crate) fn exemptions(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let rules = self.basis.scenario.model.rules();
+        Invariant::ALL
+            .iter()
+            .filter_map(move |invariant| Some((invariant.name(), invariant.exemption(rules)?)))
     }
 }
 
@@ -98,14 +78,14 @@ impl ViolationReport {
 
     /// The command that prints the events which lead to the violation. It runs the shortened file
     /// if there is one, else the seed.
-    pub(crate) fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
+    pub(crate) fn replay_command(&self, args: &Check) -> String {
         let seed = self.result.seed;
         let mut command = match &self.scenario_file {
-            Some(Ok(file)) => info.file_command(file, seed) + " --trace",
+            Some(Ok(file)) => args.file_command(file, seed) + " --trace",
             // The shortened scenario could not be saved, so replay the original seed. `--group` and
             // `--from` are left out, because they would describe the shortened run.
-            Some(Err(_)) => return info.replay_command(seed),
-            None => info.replay_command(seed),
+            Some(Err(_)) => return args.replay_command(seed),
+            None => args.replay_command(seed),
         };
         if let Some(violation) = self.violation() {
             if let Some(group) = violation.group {

@@ -7,16 +7,16 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Action, Source, StoreMajority};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::explanation::TimelineEntry;
 
 use crate::args::shell::wrapped_command;
+use crate::commands::check::args::Check;
 use crate::commands::check::report::{CampaignInfo, ViolationReport, describe_failed_seed};
 use crate::commands::check::{expectations, metrics, outages, verdict};
-use crate::output::basis::{Basis, SIMULATED};
+use crate::output::basis::SIMULATED;
 use crate::output::{
     Table, count, counted, decimal, misread_warning, paragraph, short_duration, wrapped_list,
     wrapped_text,
@@ -36,7 +36,7 @@ const MIN_TIMELINE_LINES: usize = 5;
 
 impl ViolationReport {
     /// What has happened, the faults, the assumptions that they break, and a timeline.
-    pub(crate) fn to_text(&self, info: &CampaignInfo<'_>) -> String {
+    pub(crate) fn to_text(&self, args: &Check) -> String {
         let Some(violation) = self.violation() else {
             return String::new();
         };
@@ -67,7 +67,7 @@ impl ViolationReport {
         let _ = writeln!(
             tail,
             "\nTo see the events that led to the violation, run:\n{}",
-            wrapped_command(&self.replay_command(info))
+            wrapped_command(&self.replay_command(args))
         );
 
         let room = MAX_LINES.saturating_sub(
@@ -119,14 +119,10 @@ fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max
 }
 
 /// The report of `--keep-going`: each violation, and then a list of their seeds.
-pub(crate) fn describe_all_violations(
-    info: &CampaignInfo<'_>,
-    summary: &CampaignSummary,
-    violations: &[ViolationReport],
-) -> String {
+pub(crate) fn describe_all_violations(info: &CampaignInfo<'_>) -> String {
     let mut text = String::new();
-    for violation in violations {
-        let _ = writeln!(text, "{}", violation.to_text(info));
+    for violation in &info.violations {
+        let _ = writeln!(text, "{}", violation.to_text(info.args));
     }
     let reservation = if info.is_interrupted {
         " before the check was interrupted"
@@ -135,13 +131,13 @@ pub(crate) fn describe_all_violations(
     };
     text.push_str(&paragraph(&format!(
         "A violation was found in {} of {}{reservation}:",
-        count(violations.len() as u64),
-        counted(summary.seeds, "seed")
+        count(info.violations.len() as u64),
+        counted(info.summary.seeds, "seed")
     )));
-    for violation in violations {
+    for violation in &info.violations {
         let _ = writeln!(text, "  {}", describe_failed_seed(&violation.result));
     }
-    let _ = write!(text, "\n{}", describe_extent(info, summary));
+    let _ = write!(text, "\n{}", describe_extent(info));
     text
 }
 
@@ -156,7 +152,8 @@ const PLAN_HINT: &str = "The same fault can cause a longer outage at another mom
      moment, use `leasehold plan`.\n";
 
 /// The first sentence of a report without a violation.
-fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+fn describe_result(info: &CampaignInfo<'_>) -> String {
+    let summary = &info.summary;
     if summary.seeds == 0 {
         return "The check was interrupted during the first run, so it has no result.".to_owned();
     }
@@ -166,7 +163,7 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
         verdict::reservation(&info.verdict).map_or(String::new(), |text| format!(", but {text}"))
     };
     let seeds = counted(summary.seeds, "seed");
-    match info.scenario {
+    match info.args.scenario_name() {
         Source::UNNAMED => format!("No violation was found in {seeds}{reservation}."),
         name => format!("No violation was found in {seeds} of {name}{reservation}."),
     }
@@ -190,7 +187,8 @@ fn describe_required_service(summary: &CampaignSummary) -> String {
 }
 
 /// How much was simulated and tested.
-fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+fn describe_extent(info: &CampaignInfo<'_>) -> String {
+    let summary = &info.summary;
     let mut text = paragraph(&format!(
         "Simulated {} of cluster time with {} in {} s on {}.",
         short_duration(Duration::from_secs(summary.elapsed.as_secs())),
@@ -204,8 +202,8 @@ fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
         tested.count(),
         Invariant::ALL.len()
     );
-    if let exempt @ 1.. = exemptions(info.model).count() {
-        let model = info.model.name();
+    if let exempt @ 1.. = info.exemptions().count() {
+        let model = info.basis.scenario.model.name();
         let _ = write!(invariants, " {model} does not promise {exempt} of them.");
     }
     text.push_str(&paragraph(&invariants));
@@ -220,23 +218,24 @@ fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
 
 /// The report of a campaign without a violation: the answer, and then the parts that the flags ask
 /// for.
-pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis: &Basis) -> String {
-    let mut text = describe_answer(info, summary);
-    let _ = write!(text, "\n{}", describe_extent(info, summary));
-    if info.show_all {
-        text.push_str(&describe_details(info, summary));
+pub(crate) fn to_text(info: &CampaignInfo<'_>) -> String {
+    let summary = &info.summary;
+    let mut text = describe_answer(info);
+    let _ = write!(text, "\n{}", describe_extent(info));
+    if info.args.all {
+        text.push_str(&describe_details(info));
     }
-    if info.show_invariants {
+    if info.args.invariants {
         let _ = write!(text, "\n{}", checks_table(summary));
     }
-    if info.show_histograms {
+    if info.args.histograms {
         let histograms = metrics::histograms(&summary.measures);
         let _ = writeln!(text, "\n{}", histograms.trim_end());
     }
-    if info.show_all {
-        let _ = write!(text, "\n{}", basis.to_last_section(SIMULATED));
+    if info.args.all {
+        let _ = write!(text, "\n{}", info.basis.to_last_section(SIMULATED));
     } else {
-        for note in basis.notes(SIMULATED) {
+        for note in info.basis.notes(SIMULATED) {
             let _ = writeln!(text, "{note}");
         }
         text.push_str("Use --all for the measurements, the faults and the assumed settings.\n");
@@ -245,8 +244,9 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis:
 }
 
 /// The result, the outages, and everything that limits what the result means.
-fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
-    let mut text = paragraph(&describe_result(info, summary));
+fn describe_answer(info: &CampaignInfo<'_>) -> String {
+    let summary = &info.summary;
+    let mut text = paragraph(&describe_result(info));
     for unchecked in verdict::describe_unchecked(&info.verdict) {
         let _ = writeln!(
             text,
@@ -254,16 +254,9 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
             wrapped_text(&format!("NOT CHECKED: {unchecked}"))
         );
     }
-    text.extend(
-        findings(info, summary)
-            .into_iter()
-            .map(|finding| finding.text),
-    );
-    if summary.seeds == 0 {
-        return text;
-    }
-    if !info.has_random_schedule && has_few_outages(summary) {
-        text.push_str(if info.show_objects {
+    text.extend(findings(info).into_iter().map(|finding| finding.text));
+    if !info.has_random_schedule() && has_few_outages(summary) {
+        text.push_str(if info.args.is_what_if() {
             PLAN_HINT
         } else {
             REPEAT_HINT
@@ -274,7 +267,7 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
         let _ = write!(text, "\n{}", expectations::to_text(results));
         if summary.seeds > 1 {
             text.push_str(&expectations::describe_worst_seeds(results, |seed| {
-                info.seed_command(seed)
+                info.args.seed_command(seed)
             }));
         }
     }
@@ -290,7 +283,8 @@ pub(crate) struct Finding {
 }
 
 /// The outages of runs without a violation, and what limits the meaning of their result.
-pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Vec<Finding> {
+pub(crate) fn findings(info: &CampaignInfo<'_>) -> Vec<Finding> {
+    let summary = &info.summary;
     if summary.seeds == 0 {
         return Vec::new();
     }
@@ -305,7 +299,7 @@ pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Ve
     let mut findings = Vec::new();
     for (omission, seeds) in &summary.omissions {
         // With random faults, it is common that the event which triggers an operation never occurs.
-        if *omission == Omission::NoTrigger && info.has_random_schedule {
+        if *omission == Omission::NoTrigger && info.has_random_schedule() {
             continue;
         }
         findings.push(warning(paragraph(&format!(
@@ -316,15 +310,17 @@ pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Ve
     }
     let measures = &summary.measures;
     findings.push(note(metrics::describe_outages(measures)));
-    if let Some(catalog) = &info.catalog {
+    if let Some(catalog) = info.catalog() {
         findings.push(note(metrics::describe_by_replicas(measures, catalog)));
     }
-    if info.has_random_schedule {
+    if info.has_random_schedule() {
         findings.push(note(describe_required_service(summary)));
     } else {
         findings.push(warning(metrics::describe_surprises(measures)));
     }
-    if let Some(node) = &info.first_driver_host {
+    if let Some(node) = info.basis.scenario.driver_hosts().first()
+        && !info.has_random_schedule()
+    {
         findings.push(note(paragraph(&format!(
             "The driver is assumed to start on {node}, and to fail with that node."
         ))));
@@ -336,27 +332,25 @@ pub(crate) fn findings(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Ve
 }
 
 /// What `--all` adds. Each part begins with an empty line.
-fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+fn describe_details(info: &CampaignInfo<'_>) -> String {
+    let summary = &info.summary;
     if summary.seeds == 0 {
         return String::new();
     }
     let measures = &summary.measures;
     let mut text = String::new();
-    if !info.has_random_schedule && !summary.partition_time.total.is_zero() {
+    if !info.has_random_schedule() && !summary.partition_time.total.is_zero() {
         let _ = write!(text, "\n{}", describe_required_service(summary));
     }
     text.push_str(&outages::to_text(summary));
-    if info.show_objects {
-        text.push_str(&metrics::describe_objects(
-            measures,
-            info.catalog.as_deref(),
-        ));
+    if info.args.is_what_if() {
+        text.push_str(&metrics::describe_objects(measures, info.catalog()));
     }
     let _ = write!(text, "\n{}", metrics::to_text(measures));
     if let Some(first) = measures
         .first_refusal
         .as_ref()
-        .filter(|_| info.has_random_schedule)
+        .filter(|_| info.has_random_schedule())
     {
         let _ = write!(
             text,
@@ -378,9 +372,9 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
             wrapped_list(unchecked.into_iter().map(str::to_owned))
         );
     }
-    let exempt: Vec<_> = exemptions(info.model).collect();
+    let exempt: Vec<_> = info.exemptions().collect();
     if !exempt.is_empty() {
-        let title = format!("not promised by {}", info.model.name());
+        let title = format!("not promised by {}", info.basis.scenario.model.name());
         let table = Table::of(&exempt)
             .left(&title, |(name, _)| (*name).to_owned())
             .left("reason (none of them concerns safety)", |(_, reason)| {
@@ -393,7 +387,7 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
 
 /// A sentence if the store has stopped, or could have with other voters. Otherwise empty.
 fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
-    match info.store_majority {
+    match info.store_majority() {
         StoreMajority::Kept => String::new(),
         StoreMajority::Uncertain => paragraph(
             "The store kept its majority, because its voters are assumed to be the first nodes, one \
@@ -454,13 +448,6 @@ fn checks_table(summary: &CampaignSummary) -> String {
         .right("seeds", |(_, (_, seeds))| count(*seeds))
         .right("% of seeds", |(_, (_, seeds))| decimal(percent(*seeds), 1))
         .text()
-}
-
-/// The names of the invariants that a model does not promise to keep, each with the reason.
-pub(super) fn exemptions(model: Model) -> impl Iterator<Item = (&'static str, &'static str)> {
-    Invariant::ALL
-        .iter()
-        .filter_map(move |invariant| Some((invariant.name(), invariant.exemption(model.rules())?)))
 }
 
 /// The invariants that no event of any run could violate.

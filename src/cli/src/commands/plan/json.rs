@@ -1,17 +1,28 @@
 //! What `plan` prints with `--json` and `--csv`.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::time::Duration;
 
-use leasehold_format::model::time::DurationExt;
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{DurationExt, SignedDuration};
+use leasehold_metadata::catalog::rules::ConfigurationKeys;
+use leasehold_metadata::catalog::settings::{Failures, StoreSettings};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_scenario::NetworkSettings;
+use leasehold_sim::plan::failures::FailureCost;
+use leasehold_sim::plan::margin::{Margin, Verdict};
 use leasehold_sim::plan::rules::ForecastRules;
-use leasehold_sim::plan::sweep::{Cell, Setting};
+use leasehold_sim::plan::storage::{Capacity, StorageForecast};
+use leasehold_sim::plan::sweep::{Cell, Setting, Value, verdict_or_invalid};
+use leasehold_sim::plan::tolerances::Tolerance;
 use leasehold_sim::plan::trial::Trial;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::commands::plan::report::Report;
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict;
-use crate::output::basis::SIMULATED;
+use crate::output::basis::{SIMULATED, SettingsJson};
 
 /// The CSV columns that follow the swept settings. They have the names of the JSON fields.
 /// `exceeded_limit` is an object in JSON, of which the CSV has only the `kind`. The `problems` are
@@ -27,63 +38,108 @@ const FIELDS: [&str; 8] = [
     "problems",
 ];
 
-impl Report<'_> {
-    pub(crate) fn to_json(&self) -> Value {
-        let report = json!({
-            "settings": settings_to_json(self.trial),
-            "time_ms": self.now.millis(),
-            "margin": self.margin,
-            "tolerances": self.tolerances,
-            "failures": self.failures,
-            "configuration_keys": self.trial.scenario.model.configuration_keys(),
-            "not_simulated": ForecastRules::of(self.trial.scenario.model).not_simulated,
-            "restarts_until_misread": self.trial.restarts_until_misread(),
-            "storage": self.storage,
+#[derive(Serialize)]
+pub(super) struct ReportJson<'a> {
+    /// The statements of the verdict that report a problem.
+    problems: Vec<String>,
+    time_ms: u64,
+    margin: &'a Margin,
+    tolerances: &'a [Tolerance],
+    failures: &'a [FailureCost],
+    configuration_keys: ConfigurationKeys,
+    not_simulated: &'static [&'static str],
+    restarts_until_misread: Option<u32>,
+    storage: &'a StorageForecast,
+    settings: ClusterJson<'a>,
+}
+
+impl<'a> ReportJson<'a> {
+    pub(super) fn of(report: &'a Report<'_>) -> Self {
+        let model = report.trial.scenario.model;
+        Self {
+            problems: verdict::of_report(report).problems(),
+            time_ms: report.now.millis(),
+            margin: &report.margin,
+            tolerances: &report.tolerances,
+            failures: &report.failures,
+            configuration_keys: model.configuration_keys(),
+            not_simulated: ForecastRules::of(model).not_simulated,
+            restarts_until_misread: report.trial.restarts_until_misread(),
+            storage: &report.storage,
+            settings: ClusterJson::of(report.trial, report.basis.to_json(SIMULATED)),
+        }
+    }
+}
+
+/// The document if `--model` has several values.
+#[derive(Serialize)]
+pub(super) struct ModelsJson<'a> {
+    pub models: Vec<ReportJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    leases: usize,
+    tables_and_zones: usize,
+    nodes: Vec<NodeName>,
+    drivers: u32,
+    clock_skew_ms: u64,
+    timings: &'a Timings,
+    network: &'a NetworkSettings,
+    failures: &'a Failures,
+    store: &'a StoreSettings,
+    #[serde(flatten)]
+    listed: SettingsJson,
+}
+
+impl<'a> ClusterJson<'a> {
+    fn of(trial: &'a Trial, listed: SettingsJson) -> Self {
+        let scenario = &trial.scenario;
+        Self {
+            leases: trial.state.leases.len(),
+            tables_and_zones: trial.state.catalog.tables().iter().count(),
+            nodes: scenario.process_names().nodes().to_vec(),
+            drivers: scenario.cluster.drivers,
+            clock_skew_ms: trial.clock_skew().millis(),
+            timings: &scenario.timings,
+            network: &scenario.network,
+            failures: &scenario.failures,
+            store: &scenario.store,
+            listed,
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct SweepJson<'a> {
+    problems: Vec<String>,
+    cells: Vec<CellJson<'a>>,
+    storage: Capacity,
+    settings: ClusterJson<'a>,
+}
+
+#[derive(Serialize)]
+struct CellJson<'a> {
+    #[serde(flatten)]
+    point: BTreeMap<String, u64>,
+    #[serde(flatten)]
+    cell: &'a Cell,
+}
+
+impl<'a> SweepJson<'a> {
+    pub(super) fn of(report: &'a SweepReport<'_>) -> Self {
+        let field = |&(setting, value): &(_, Value)| (field_name(setting), value.number());
+        let cells = report.cells.iter().map(|cell| CellJson {
+            point: cell.point.iter().map(field).collect(),
+            cell,
         });
-        self.basis.add_to_json(SIMULATED, report)
+        Self {
+            problems: report.statements().problems(),
+            cells: cells.collect(),
+            storage: report.capacity,
+            settings: ClusterJson::of(report.trial, report.basis.to_json(&report.fixed)),
+        }
     }
-}
-
-impl SweepReport<'_> {
-    pub(crate) fn to_json(&self) -> Value {
-        let json = json!({
-            "settings": settings_to_json(self.trial),
-            "storage": self.capacity,
-            "cells": self.cells.iter().map(cell_to_json).collect::<Value>(),
-            "problems": self.statements().problems(),
-        });
-        self.basis.add_to_json(&self.fixed, json)
-    }
-}
-
-/// The JSON of a report, with the problems that its verdict names.
-pub(super) fn report_json(report: &Report<'_>) -> Value {
-    let mut json = report.to_json();
-    json["problems"] = json!(verdict::of_report(report).problems());
-    json
-}
-
-pub(crate) fn settings_to_json(trial: &Trial) -> Value {
-    let scenario = &trial.scenario;
-    json!({
-        "leases": trial.state.leases.len(),
-        "tables_and_zones": trial.state.catalog.tables().iter().count(),
-        "nodes": scenario.process_names().nodes(),
-        "drivers": scenario.cluster.drivers,
-        "clock_skew_ms": trial.clock_skew().millis(),
-        "timings": scenario.timings,
-        "network": scenario.network,
-        "failures": scenario.failures,
-        "store": scenario.store,
-    })
-}
-
-pub(crate) fn cell_to_json(cell: &Cell) -> Value {
-    let mut object = json!(cell);
-    for (setting, value) in &cell.point {
-        object[field_name(*setting)] = json!(value.number());
-    }
-    object
 }
 
 fn field_name(setting: Setting) -> String {
@@ -91,28 +147,31 @@ fn field_name(setting: Setting) -> String {
     format!("{}{unit}", setting.name().replace('-', "_"))
 }
 
-/// The sweep as CSV, with a line for each combination. Nothing is quoted, because no value contains
-/// a comma or a quote.
-pub(crate) fn to_csv(cells: &[Cell]) -> String {
-    let settings = cells
-        .iter()
-        .take(1)
-        .flat_map(|cell| &cell.point)
-        .map(|(setting, _)| field_name(*setting));
-    let names: Vec<_> = settings.chain(FIELDS.map(str::to_owned)).collect();
-    let mut text = names.join(",") + "\n";
-    for cell in cells.iter().map(cell_to_json) {
-        let values = names.iter().map(|name| match &cell[name] {
-            Value::Null => String::new(),
-            Value::String(text) => text.clone(),
-            Value::Object(_) => cell[name]["kind"].as_str().unwrap_or_default().to_owned(),
-            Value::Array(items) => {
-                let names: Vec<_> = items.iter().filter_map(Value::as_str).collect();
-                names.join(" ")
-            }
-            value => value.to_string(),
-        });
-        let _ = writeln!(text, "{}", values.collect::<Vec<_>>().join(","));
+#[derive(Serialize)]
+struct VerdictField(#[serde(serialize_with = "verdict_or_invalid")] Option<Verdict>);
+
+/// Writes the sweep as CSV, with a line for each combination.
+pub(super) fn write_csv(out: &mut impl Write, report: &SweepReport<'_>) -> io::Result<()> {
+    let mut csv = csv::WriterBuilder::new()
+        .has_headers(false)
+        .from_writer(out);
+    let settings = report.sweep.axes().map(|axis| field_name(axis.setting));
+    csv.write_record(settings.chain(FIELDS.map(str::to_owned)))?;
+    for cell in &report.cells {
+        let point: Vec<_> = cell.point.iter().map(|(_, value)| value.number()).collect();
+        let problems: Vec<_> = cell.problems.iter().map(|problem| problem.name()).collect();
+        let record = (
+            point,
+            VerdictField(cell.verdict),
+            cell.is_recommended,
+            cell.margin.map(SignedDuration::micros),
+            cell.unserved_percent,
+            cell.node_outage.map(Duration::micros),
+            cell.bytes_per_day,
+            cell.exceeded_limit.map(|crossing| crossing.kind),
+            problems.join(" "),
+        );
+        csv.serialize(record)?;
     }
-    text
+    csv.flush()
 }

@@ -30,17 +30,17 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::config::Surroundings;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
-use leasehold_sim::plan::storage::{Capacity, StorageForecast};
+use leasehold_sim::plan::storage::StorageForecast;
 use leasehold_sim::plan::sweep::{Cell, Point, Sweep, to_flags};
 use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
-use serde_json::Value;
 
 use crate::args::user_settings::UserSettings;
 use crate::commands::plan::args::Plan;
+use crate::commands::plan::json::{ModelsJson, ReportJson, SweepJson};
 use crate::commands::plan::progress::simulate_all;
 use crate::commands::plan::report::Report;
-use crate::commands::plan::settings::{ListedSettings, StorageFlags};
+use crate::commands::plan::settings::ListedSettings;
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{self, CommandError, Context, count, file};
@@ -145,11 +145,11 @@ impl Plan {
             self.report(basis, trial, Failure::all_for(trial, trials, self.pause))
         });
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
-            ([report], true) => output::print_json(&json::report_json(report)),
+            ([report], true) => output::print_json(&ReportJson::of(report)),
             ([report], false) if self.all => output::print(&text::of_report(report)),
             (reports, true) => {
-                let models: Value = reports.iter().map(json::report_json).collect();
-                output::print_json(&serde_json::json!({ "models": models }))
+                let models = reports.iter().map(ReportJson::of).collect();
+                output::print_json(&ModelsJson { models })
             }
             (reports, false) if self.all => output::print(&side_by_side::to_text(reports)),
             (reports, false) => output::print(&summary::of_reports(reports)),
@@ -186,7 +186,7 @@ impl Plan {
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
             storage: StorageForecast::of(trial, &hour, capacity).context("simulation")?,
-            settings: self.listed_settings(basis, SIMULATED, capacity),
+            settings: ListedSettings::new(self, basis, SIMULATED, capacity),
         })
     }
 
@@ -208,7 +208,7 @@ impl Plan {
             capacity,
             sweep,
             cells,
-            settings: self.listed_settings(basis, &fixed, capacity),
+            settings: ListedSettings::new(self, basis, &fixed, capacity),
             fixed,
         };
         // Each output is made even if the other one fails.
@@ -216,32 +216,15 @@ impl Plan {
             file::write(file, page::to_html(&report).as_bytes(), self.force)
         });
         let printed = if self.json {
-            output::print_json(&report.to_json())
+            output::print_json(&SweepJson::of(&report))
         } else if self.csv {
-            output::print(&json::to_csv(&report.cells))
+            output::print_with(|out| json::write_csv(out, &report))
         } else if self.all {
             output::print(&report.to_text())
         } else {
             output::print(&report.to_short_text())
         };
         written.and(printed)
-    }
-
-    /// The settings in `names`, and everything else that the forecast was given.
-    fn listed_settings(
-        &self,
-        basis: &Basis,
-        names: &[&'static str],
-        capacity: Capacity,
-    ) -> ListedSettings {
-        let flags = StorageFlags {
-            age: self.age,
-            tables_per_day: self.tables_per_day,
-            zones_per_day: self.zones_per_day,
-            max_request_bytes: self.max_request_bytes,
-            quota_bytes: self.quota_bytes,
-        };
-        ListedSettings::new(basis, names, self.sweep.as_ref(), flags, capacity)
     }
 }
 

@@ -1,13 +1,11 @@
 //! [`ListedSettings`]: the settings on which a forecast rests, as the terminal and the page list
 //! them.
 
-use std::time::Duration;
-
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::keys;
 use leasehold_sim::plan::storage::Capacity;
-use leasehold_sim::plan::sweep::Sweep;
 
+use crate::commands::plan::args::Plan;
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{bytes, wrapped_list};
 
@@ -28,16 +26,6 @@ const USED_SECTIONS: [&str; 7] = [
     "cluster", "timings", "failures", "store", "network", "clocks", "exchange",
 ];
 
-/// The flags of `plan` that change a forecast, but are not settings of a scenario.
-#[derive(Clone, Copy)]
-pub(crate) struct StorageFlags {
-    pub age: Duration,
-    pub tables_per_day: Option<f64>,
-    pub zones_per_day: Option<f64>,
-    pub max_request_bytes: Option<u64>,
-    pub quota_bytes: Option<u64>,
-}
-
 pub(crate) struct ListedSetting {
     pub name: &'static str,
     /// The value, with `*` if it is assumed.
@@ -53,16 +41,15 @@ pub(crate) struct ListedSettings {
 }
 
 impl ListedSettings {
-    /// Lists the settings in `names`, the other given settings that `sweep` does not vary, and the
-    /// inputs of the storage forecast.
+    /// Lists the settings in `names`, the other given settings that `--sweep` does not vary, and
+    /// the inputs of the storage forecast.
     pub(crate) fn new(
+        args: &Plan,
         basis: &Basis,
         names: &[&'static str],
-        sweep: Option<&Sweep>,
-        flags: StorageFlags,
         capacity: Capacity,
     ) -> Self {
-        let is_swept = |name| sweep.is_some_and(|sweep| sweep.varies(name));
+        let is_swept = |name| args.sweep.as_ref().is_some_and(|sweep| sweep.varies(name));
         let others = keys()
             .filter(|key| USED_SECTIONS.contains(&key.section) || key.name == "balance")
             .map(|key| key.name)
@@ -78,7 +65,7 @@ impl ListedSettings {
                 is_main: MAIN_SETTINGS.contains(&name),
             })
             .collect();
-        settings.extend(flags.listed(capacity));
+        settings.extend(args.storage_settings(capacity));
         Self {
             settings,
             notes: basis.notes(names).collect(),
@@ -106,9 +93,9 @@ impl ListedSetting {
     }
 }
 
-impl StorageFlags {
-    /// The limits of `capacity`, and the other flags if they are given.
-    fn listed(self, capacity: Capacity) -> Vec<ListedSetting> {
+impl Plan {
+    /// The limits of `capacity`, and the other flags of the storage forecast if they are given.
+    fn storage_settings(&self, capacity: Capacity) -> Vec<ListedSetting> {
         let mut settings = Vec::new();
         for (name, given, limit) in [
             (

@@ -90,11 +90,11 @@ impl Statements {
     }
 
     /// The statements that report a problem.
-    pub(crate) fn problems(&self) -> Vec<&str> {
+    pub(crate) fn problems(&self) -> Vec<String> {
         self.0
             .iter()
             .filter(|statement| statement.severity != Severity::Normal)
-            .map(|statement| statement.text.as_str())
+            .map(|statement| statement.text.clone())
             .collect()
     }
 }
