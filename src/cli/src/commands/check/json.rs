@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::build_info;
 use crate::commands::check::args::Check;
 use crate::commands::check::metrics::{distributions, fault_counts, p99, usual_counts};
-use crate::commands::check::report::{CampaignInfo, ViolationReport};
+use crate::commands::check::report::{CampaignReport, ViolationReport};
 use crate::commands::check::verdict;
 use crate::output::basis::{SIMULATED, SettingsJson};
 
@@ -72,13 +72,14 @@ struct CheckCount {
 }
 
 impl<'a> CampaignJson<'a> {
-    pub(super) fn of(info: &'a CampaignInfo<'a>) -> Self {
-        let summary = &info.summary;
+    pub(super) fn of(report: &'a CampaignReport<'a>) -> Self {
+        let summary = &report.summary;
         let measures = &summary.measures;
         let violations = || {
-            info.violations
+            report
+                .violations
                 .iter()
-                .map(|found| ViolationJson::of(found, info.args))
+                .map(|found| ViolationJson::of(found, report.args))
         };
         let operations =
             summary
@@ -99,33 +100,35 @@ impl<'a> CampaignJson<'a> {
                 seeds,
             });
         Self {
-            scenario: info.args.scenario_name(),
+            scenario: report.args.scenario_name(),
             version: env!("CARGO_PKG_VERSION"),
             commit: build_info::commit(),
-            passed: info.violations.is_empty() && !info.is_interrupted && info.verdict.has_passed(),
-            interrupted: info.is_interrupted,
+            passed: report.violations.is_empty()
+                && !report.is_interrupted
+                && report.verdict.has_passed(),
+            interrupted: report.is_interrupted,
             seeds: summary.seeds,
-            jobs: info.jobs,
-            real_us: info.elapsed.micros(),
+            jobs: report.jobs,
+            real_us: report.elapsed.micros(),
             cluster_us: summary.elapsed.micros(),
             events: summary.events,
             trace_hash: format!("{:016x}", summary.trace_hash),
-            unchecked: verdict::describe_unchecked(&info.verdict),
-            expectations: &info.verdict.expectations,
+            unchecked: verdict::describe_unchecked(&report.verdict),
+            expectations: &report.verdict.expectations,
             violation: violations().next(),
-            violations: info.args.keep_going.then(|| violations().collect()),
+            violations: report.args.keep_going.then(|| violations().collect()),
             operations: operations.collect(),
             checks: checks.collect(),
             partition_time: summary.partition_time,
-            not_kept: info.exemptions().collect(),
-            store_majority: info.store_majority(),
+            not_kept: report.exemptions().collect(),
+            store_majority: report.store_majority(),
             misread_batches: measures.misread_batches,
             first_misread_us: measures.first_misread.map(Duration::micros),
             measures: Measures::of(measures),
             outages: (summary.seeds == 1).then_some(&measures.outages),
             recorded_outages: (summary.seeds == 1).then_some(&measures.recorded_outages),
             outage_score: &measures.outage_score,
-            settings: info.basis.to_json(SIMULATED),
+            settings: report.basis.to_json(SIMULATED),
         }
     }
 }

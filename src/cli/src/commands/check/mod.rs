@@ -34,7 +34,7 @@ use crate::commands::check::args::Check;
 use crate::commands::check::json::CampaignJson;
 use crate::commands::check::progress::{Interrupt, Progress};
 use crate::commands::check::replay::{explain, print_transcript, save_scenario};
-use crate::commands::check::report::{CampaignInfo, ViolationReport};
+use crate::commands::check::report::{CampaignReport, ViolationReport};
 use crate::commands::scenarios;
 use crate::output::basis::Basis;
 use crate::output::{self, CommandError, file, print_message, warn};
@@ -175,20 +175,20 @@ impl Check {
             failed.extend(summary.failed.clone());
         }
         failed.sort_by_key(|result| result.seed);
-        let mut info = self.campaign_info(basis, summary, jobs, elapsed, &interrupt);
+        let mut report = self.campaign_report(basis, summary, jobs, elapsed, &interrupt);
         for result in failed {
             let violation = self.investigate(scenario, result, &interrupt.is_set);
-            info.violations.push(violation);
+            report.violations.push(violation);
         }
-        let printed = self.print(&info);
-        let seed = info
+        let printed = self.print(&report);
+        let seed = report
             .violations
             .first()
-            .map(|report| report.result.seed)
-            .or_else(|| info.verdict.first_unmet()?.worst_seed)
+            .map(|found| found.result.seed)
+            .or_else(|| report.verdict.first_unmet()?.worst_seed)
             .or(only_seed);
-        self.write_page(&info, seed, &interrupt)?;
-        exit_result(&info, &interrupt).and(printed)
+        self.write_page(&report, seed, &interrupt)?;
+        exit_result(&report, &interrupt).and(printed)
     }
 
     /// The operations that the user has chosen. `--do` adds its operations after the scenario's.
@@ -203,20 +203,20 @@ impl Check {
     }
 
     /// Judges the finished runs. The caller adds the reports of their violations.
-    fn campaign_info<'a>(
+    fn campaign_report<'a>(
         &'a self,
         basis: &'a Basis,
         summary: CampaignSummary,
         jobs: usize,
         elapsed: Duration,
         interrupt: &Interrupt,
-    ) -> CampaignInfo<'a> {
+    ) -> CampaignReport<'a> {
         let demands = Demands {
             scenario: &basis.scenario,
             own_operations: self.own_operations(basis),
             allows_unchecked: self.allow_unchecked,
         };
-        CampaignInfo {
+        CampaignReport {
             args: self,
             basis,
             verdict: Verdict::of(&demands, &summary),
@@ -228,15 +228,15 @@ impl Check {
         }
     }
 
-    fn print(&self, info: &CampaignInfo<'_>) -> Result<(), CommandError> {
-        expectations::warn_of_weak_limits(&info.verdict.expectations);
+    fn print(&self, report: &CampaignReport<'_>) -> Result<(), CommandError> {
+        expectations::warn_of_weak_limits(&report.verdict.expectations);
         if self.json {
-            return output::print_json(&CampaignJson::of(info));
+            return output::print_json(&CampaignJson::of(report));
         }
-        output::print(&match info.violations.first() {
-            Some(_) if self.keep_going => text::describe_all_violations(info),
+        output::print(&match report.violations.first() {
+            Some(_) if self.keep_going => text::describe_all_violations(report),
             Some(violation) => violation.to_text(self),
-            None => text::to_text(info),
+            None => text::to_text(report),
         })
     }
 
@@ -271,9 +271,9 @@ impl Check {
         if !result.is_stopped_early {
             summary.add(result.clone());
         }
-        let mut info = self.campaign_info(basis, summary, 1, progress.finish(), &interrupt);
+        let mut report = self.campaign_report(basis, summary, 1, progress.finish(), &interrupt);
         if result.violation.is_some() {
-            info.violations.push(ViolationReport {
+            report.violations.push(ViolationReport {
                 explanation: explain(&drawn, self.store.factory(), &result),
                 result,
                 shrunk: None,
@@ -283,10 +283,10 @@ impl Check {
         let printed = if self.trace {
             Ok(())
         } else {
-            self.print(&info)
+            self.print(&report)
         };
-        self.write_page(&info, Some(seed), &interrupt)?;
-        exit_result(&info, &interrupt).and(printed)
+        self.write_page(&report, Some(seed), &interrupt)?;
+        exit_result(&report, &interrupt).and(printed)
     }
 }
 
@@ -296,10 +296,10 @@ fn end_of_operations(scenario: &Scenario) -> Duration {
     run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
 }
 
-fn exit_result(info: &CampaignInfo<'_>, interrupt: &Interrupt) -> Result<(), CommandError> {
-    match (info.violations.as_slice(), interrupt.signal()) {
+fn exit_result(report: &CampaignReport<'_>, interrupt: &Interrupt) -> Result<(), CommandError> {
+    match (report.violations.as_slice(), interrupt.signal()) {
         ([], Some(signal)) => Err(CommandError::Stopped(signal)),
-        ([], None) => verdict::to_result(&info.verdict),
+        ([], None) => verdict::to_result(&report.verdict),
         ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(
             &only.result,
         ))),

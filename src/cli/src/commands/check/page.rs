@@ -15,7 +15,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use crate::commands::check::failure::{Failure, FailureMark};
-use crate::commands::check::report::{self, CampaignInfo, ViolationReport};
+use crate::commands::check::report::{self, CampaignReport, ViolationReport};
 use crate::commands::check::text::{findings, violation_title};
 use crate::commands::check::{expectations, verdict};
 use crate::output::basis::SIMULATED;
@@ -24,7 +24,7 @@ use crate::output::{count, counted};
 
 /// The run that a page shows.
 pub(crate) struct SeedPage<'a> {
-    pub info: &'a CampaignInfo<'a>,
+    pub report: &'a CampaignReport<'a>,
     /// The scenario with the faults of the seed.
     pub scenario: &'a Scenario,
     pub filter: &'a Filter,
@@ -46,23 +46,23 @@ struct ChartData<'a> {
 }
 
 impl SeedPage<'_> {
-    fn report(&self) -> Option<&ViolationReport> {
-        self.info.violations.first()
+    fn found(&self) -> Option<&ViolationReport> {
+        self.report.violations.first()
     }
 
     pub(crate) fn to_html(&self) -> String {
-        let violation = self.report().and_then(ViolationReport::violation);
+        let violation = self.found().and_then(ViolationReport::violation);
         let run = format!(
             "{}, seed {}",
-            self.info.args.scenario_name(),
+            self.report.args.scenario_name(),
             self.scenario.seed
         );
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
-            None if self.info.verdict.has_failed_expectation() => {
+            None if self.report.verdict.has_failed_expectation() => {
                 format!("{run}: an expectation is not met")
             }
-            None => match verdict::reservation(&self.info.verdict) {
+            None => match verdict::reservation(&self.report.verdict) {
                 Some(reservation) => format!("{run}: no violation, but {reservation}"),
                 None => format!("{run}: no violation"),
             },
@@ -109,12 +109,12 @@ impl SeedPage<'_> {
     fn describe_run(&self) -> String {
         let scenario = self.scenario;
         let partitions = scenario.objects().into_values().map(u64::from).sum();
-        let shrunk = self.report().and_then(|report| report.shrunk.as_ref());
+        let shrunk = self.found().and_then(|found| found.shrunk.as_ref());
         let shortened = shrunk.map_or("", |_| ", with a shortened schedule of faults");
         format!(
             "This is seed {} of {} in the model {}{shortened}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
             scenario.seed,
-            self.info.args.scenario_name(),
+            self.report.args.scenario_name(),
             scenario.model.name(),
             counted(partitions, "partition"),
             counted(scenario.cluster.nodes.into(), "node"),
@@ -131,14 +131,14 @@ impl SeedPage<'_> {
         let mut add = |class: &str, term: &str, text: &str| {
             items.push(html! { dt { (term) } dd class=(class) { (text) } });
         };
-        if let Some(report) = self.report()
-            && let Some(violation) = report.violation()
+        if let Some(found) = self.found()
+            && let Some(violation) = found.violation()
         {
             let facts = format!("{}, but {}.", violation.first, violation.second);
             add("strong", "What happened", &facts);
             let rule = violation.invariant.rule();
             add("sentence", "Rule", &format!("{rule}."));
-            let broken = report.explanation.broken_assumptions();
+            let broken = found.explanation.broken_assumptions();
             if broken.is_empty() {
                 let text =
                     "The run breaks none of the protocol's assumptions about clocks or restores.";
@@ -147,20 +147,20 @@ impl SeedPage<'_> {
                 let text = broken.join("; ");
                 add("sentence bad", "Broken assumption", &format!("{text}."));
             }
-            for other in self.info.violations.iter().skip(1) {
+            for other in self.report.violations.iter().skip(1) {
                 let text = report::describe_failed_seed(&other.result);
                 add("sentence bad", "Also found", &format!("{text}."));
             }
-            if let Some(Err(why)) = &report.scenario_file {
+            if let Some(Err(why)) = &found.scenario_file {
                 let text = format!("The schedule can't be written: {why}");
                 add("bad", "Warning", &text);
             }
         } else {
-            let results = &self.info.verdict.expectations;
+            let results = &self.report.verdict.expectations;
             for result in results.iter().filter(|result| result.is_failed()) {
                 add("bad", "Not met", &self.describe_expectation(result));
             }
-            for text in verdict::describe_unchecked(&self.info.verdict) {
+            for text in verdict::describe_unchecked(&self.report.verdict) {
                 add("bad", "Not checked", &text);
             }
             for result in results.iter().filter(|result| !result.is_failed()) {
@@ -170,7 +170,7 @@ impl SeedPage<'_> {
             if let Some(failure) = &self.failure {
                 add("", "Where", &failure.describe());
             }
-            for finding in findings(self.info) {
+            for finding in findings(self.report) {
                 if finding.is_warning {
                     add("bad", "Warning", &finding.text);
                 } else {
@@ -179,12 +179,12 @@ impl SeedPage<'_> {
             }
         }
         add("run", "Run", &self.describe_run());
-        for note in self.info.basis.notes(SIMULATED) {
+        for note in self.report.basis.notes(SIMULATED) {
             add("run", "Note", &note);
         }
-        let command = match self.report() {
-            Some(report) => report.replay_command(self.info.args),
-            None => self.info.args.replay_command(self.scenario.seed),
+        let command = match self.found() {
+            Some(found) => found.replay_command(self.report.args),
+            None => self.report.args.replay_command(self.scenario.seed),
         };
         add("command", "Replay", &command);
         html! { dl id="verdict" { @for item in items { (item) } } }
@@ -194,8 +194,8 @@ impl SeedPage<'_> {
     /// the seed in the chart.
     fn describe_expectation(&self, result: &ExpectationResult) -> String {
         let text = expectations::describe(result);
-        let seeds = counted(self.info.summary.seeds, "seed");
-        match result.worst_seed.filter(|_| self.info.summary.seeds > 1) {
+        let seeds = counted(self.report.summary.seeds, "seed");
+        match result.worst_seed.filter(|_| self.report.summary.seeds > 1) {
             Some(worst) => {
                 format!("{text}. That is the result of {seeds}, and the worst is seed {worst}.")
             }
@@ -206,20 +206,20 @@ impl SeedPage<'_> {
     /// The section with the scenario that replays the violation, so that a reader needs no other
     /// file. `None` without a violation.
     fn scenario_section(&self) -> Option<Markup> {
-        let report = self.report()?;
-        let file = match &report.scenario_file {
+        let found = self.found()?;
+        let file = match &found.scenario_file {
             Some(Ok(file)) => file.clone(),
-            _ => PathBuf::from(report::violation_file_stem(&report.result) + ".toml"),
+            _ => PathBuf::from(report::violation_file_stem(&found.result) + ".toml"),
         };
         let name = file.display();
-        let body = match report::violation_scenario(self.scenario, &report.result) {
+        let body = match report::violation_scenario(self.scenario, &found.result) {
             Ok(text) => html! {
                 @let encoded = utf8_percent_encode(&text, NON_ALPHANUMERIC);
                 p {
                     "To replay the violation, save this scenario as "
                     a download=(name) href={ "data:text/plain;charset=utf-8," (encoded) } { (name) }
                     ", and run "
-                    code class="command" { (self.info.args.file_command(&file, report.result.seed)) }
+                    code class="command" { (self.report.args.file_command(&file, found.result.seed)) }
                 }
                 pre id="scenario" { (text) }
             },

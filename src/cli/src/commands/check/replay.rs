@@ -18,7 +18,7 @@ use crate::commands::check::failure::Failure;
 use crate::commands::check::page::SeedPage;
 use crate::commands::check::progress::Interrupt;
 use crate::commands::check::report::{
-    CampaignInfo, ViolationReport, violation_file_stem, violation_scenario,
+    CampaignReport, ViolationReport, violation_file_stem, violation_scenario,
 };
 use crate::commands::check::text::describe_violation;
 use crate::output::{CommandError, Context, file, print_message, stdout, warn};
@@ -66,7 +66,7 @@ impl Check {
     /// report.
     pub(super) fn write_page(
         &self,
-        info: &CampaignInfo<'_>,
+        report: &CampaignReport<'_>,
         seed: Option<u64>,
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
@@ -77,23 +77,23 @@ impl Check {
             warn("no page is written, because no seed has failed: choose one with --replay");
             return Ok(());
         };
-        let report = info.violations.first();
-        let failure = Failure::of(&info.verdict);
-        let drawn = info.basis.scenario.for_seed(seed);
+        let found = report.violations.first();
+        let failure = Failure::of(&report.verdict);
+        let drawn = report.basis.scenario.for_seed(seed);
         let mut filter = self.filter(&drawn)?;
-        let affected = match report {
-            Some(report) => report.violation().and_then(|violation| violation.group),
-            None => info
+        let affected = match found {
+            Some(found) => found.violation().and_then(|violation| violation.group),
+            None => report
                 .verdict
                 .first_unmet()
                 .and_then(|result| result.worst_moment?.group)
-                .or(info.summary.measures.worst_moments.most_affected_group()),
+                .or(report.summary.measures.worst_moments.most_affected_group()),
         };
         filter.group = filter
             .group
             .or(affected)
             .or_else(|| drawn.catalog().groups().next());
-        let shrunk = report.and_then(|report| report.shrunk.as_ref());
+        let shrunk = found.and_then(|found| found.shrunk.as_ref());
         let scenario = shrunk.map_or(&drawn, |shrunk| &shrunk.scenario);
         if interrupt.signal().is_none() {
             print_message(&format!("running seed {seed} again to draw it"));
@@ -133,7 +133,7 @@ impl Check {
             ));
         }
         let page = SeedPage {
-            info,
+            report,
             scenario,
             filter: &filter,
             chart: &chart,

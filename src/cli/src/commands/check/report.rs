@@ -17,7 +17,7 @@ use crate::commands::check::args::Check;
 use crate::output::basis::Basis;
 
 /// The results of a campaign, with the command line and the cluster that have led to them.
-pub(crate) struct CampaignInfo<'a> {
+pub(crate) struct CampaignReport<'a> {
     pub args: &'a Check,
     pub basis: &'a Basis,
     pub summary: CampaignSummary,
@@ -30,7 +30,7 @@ pub(crate) struct CampaignInfo<'a> {
     pub is_interrupted: bool,
 }
 
-impl CampaignInfo<'_> {
+impl CampaignReport<'_> {
     /// Whether each seed has faults at other times.
     pub(crate) const fn has_random_schedule(&self) -> bool {
         self.basis.scenario.swarm.is_some()

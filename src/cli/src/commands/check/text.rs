@@ -14,7 +14,7 @@ use leasehold_sim::explanation::TimelineEntry;
 
 use crate::args::shell::wrapped_command;
 use crate::commands::check::args::Check;
-use crate::commands::check::report::{CampaignInfo, ViolationReport, describe_failed_seed};
+use crate::commands::check::report::{CampaignReport, ViolationReport, describe_failed_seed};
 use crate::commands::check::{expectations, metrics, outages, verdict};
 use crate::output::basis::SIMULATED;
 use crate::output::{
@@ -119,25 +119,25 @@ fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max
 }
 
 /// The report of `--keep-going`: each violation, and then a list of their seeds.
-pub(crate) fn describe_all_violations(info: &CampaignInfo<'_>) -> String {
+pub(crate) fn describe_all_violations(report: &CampaignReport<'_>) -> String {
     let mut text = String::new();
-    for violation in &info.violations {
-        let _ = writeln!(text, "{}", violation.to_text(info.args));
+    for violation in &report.violations {
+        let _ = writeln!(text, "{}", violation.to_text(report.args));
     }
-    let reservation = if info.is_interrupted {
+    let reservation = if report.is_interrupted {
         " before the check was interrupted"
     } else {
         ""
     };
     text.push_str(&paragraph(&format!(
         "A violation was found in {} of {}{reservation}:",
-        count(info.violations.len() as u64),
-        counted(info.summary.seeds, "seed")
+        count(report.violations.len() as u64),
+        counted(report.summary.seeds, "seed")
     )));
-    for violation in &info.violations {
+    for violation in &report.violations {
         let _ = writeln!(text, "  {}", describe_failed_seed(&violation.result));
     }
-    let _ = write!(text, "\n{}", describe_extent(info));
+    let _ = write!(text, "\n{}", describe_extent(report));
     text
 }
 
@@ -152,18 +152,18 @@ const PLAN_HINT: &str = "The same fault can cause a longer outage at another mom
      moment, use `leasehold plan`.\n";
 
 /// The first sentence of a report without a violation.
-fn describe_result(info: &CampaignInfo<'_>) -> String {
-    let summary = &info.summary;
+fn describe_result(report: &CampaignReport<'_>) -> String {
+    let summary = &report.summary;
     if summary.seeds == 0 {
         return "The check was interrupted during the first run, so it has no result.".to_owned();
     }
-    let reservation = if info.is_interrupted {
+    let reservation = if report.is_interrupted {
         " before the check was interrupted".to_owned()
     } else {
-        verdict::reservation(&info.verdict).map_or(String::new(), |text| format!(", but {text}"))
+        verdict::reservation(&report.verdict).map_or(String::new(), |text| format!(", but {text}"))
     };
     let seeds = counted(summary.seeds, "seed");
-    match info.args.scenario_name() {
+    match report.args.scenario_name() {
         Source::UNNAMED => format!("No violation was found in {seeds}{reservation}."),
         name => format!("No violation was found in {seeds} of {name}{reservation}."),
     }
@@ -187,14 +187,14 @@ fn describe_required_service(summary: &CampaignSummary) -> String {
 }
 
 /// How much was simulated and tested.
-fn describe_extent(info: &CampaignInfo<'_>) -> String {
-    let summary = &info.summary;
+fn describe_extent(report: &CampaignReport<'_>) -> String {
+    let summary = &report.summary;
     let mut text = paragraph(&format!(
         "Simulated {} of cluster time with {} in {} s on {}.",
         short_duration(Duration::from_secs(summary.elapsed.as_secs())),
         counted(count_faults(summary), "fault"),
-        decimal(info.elapsed.as_secs_f64(), 1),
-        counted(info.jobs as u64, "thread"),
+        decimal(report.elapsed.as_secs_f64(), 1),
+        counted(report.jobs as u64, "thread"),
     ));
     let tested = summary.checks.values().filter(|(times, _)| *times > 0);
     let mut invariants = format!(
@@ -202,8 +202,8 @@ fn describe_extent(info: &CampaignInfo<'_>) -> String {
         tested.count(),
         Invariant::ALL.len()
     );
-    if let exempt @ 1.. = info.exemptions().count() {
-        let model = info.basis.scenario.model.name();
+    if let exempt @ 1.. = report.exemptions().count() {
+        let model = report.basis.scenario.model.name();
         let _ = write!(invariants, " {model} does not promise {exempt} of them.");
     }
     text.push_str(&paragraph(&invariants));
@@ -218,24 +218,24 @@ fn describe_extent(info: &CampaignInfo<'_>) -> String {
 
 /// The report of a campaign without a violation: the answer, and then the parts that the flags ask
 /// for.
-pub(crate) fn to_text(info: &CampaignInfo<'_>) -> String {
-    let summary = &info.summary;
-    let mut text = describe_answer(info);
-    let _ = write!(text, "\n{}", describe_extent(info));
-    if info.args.all {
-        text.push_str(&describe_details(info));
+pub(crate) fn to_text(report: &CampaignReport<'_>) -> String {
+    let summary = &report.summary;
+    let mut text = describe_answer(report);
+    let _ = write!(text, "\n{}", describe_extent(report));
+    if report.args.all {
+        text.push_str(&describe_details(report));
     }
-    if info.args.invariants {
+    if report.args.invariants {
         let _ = write!(text, "\n{}", checks_table(summary));
     }
-    if info.args.histograms {
+    if report.args.histograms {
         let histograms = metrics::histograms(&summary.measures);
         let _ = writeln!(text, "\n{}", histograms.trim_end());
     }
-    if info.args.all {
-        let _ = write!(text, "\n{}", info.basis.to_last_section(SIMULATED));
+    if report.args.all {
+        let _ = write!(text, "\n{}", report.basis.to_last_section(SIMULATED));
     } else {
-        for note in info.basis.notes(SIMULATED) {
+        for note in report.basis.notes(SIMULATED) {
             let _ = writeln!(text, "{note}");
         }
         text.push_str("Use --all for the measurements, the faults and the assumed settings.\n");
@@ -244,30 +244,30 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>) -> String {
 }
 
 /// The result, the outages, and everything that limits what the result means.
-fn describe_answer(info: &CampaignInfo<'_>) -> String {
-    let summary = &info.summary;
-    let mut text = paragraph(&describe_result(info));
-    for unchecked in verdict::describe_unchecked(&info.verdict) {
+fn describe_answer(report: &CampaignReport<'_>) -> String {
+    let summary = &report.summary;
+    let mut text = paragraph(&describe_result(report));
+    for unchecked in verdict::describe_unchecked(&report.verdict) {
         let _ = writeln!(
             text,
             "{}",
             wrapped_text(&format!("NOT CHECKED: {unchecked}"))
         );
     }
-    text.extend(findings(info).into_iter().map(|finding| finding.text));
-    if !info.has_random_schedule() && has_few_outages(summary) {
-        text.push_str(if info.args.is_what_if() {
+    text.extend(findings(report).into_iter().map(|finding| finding.text));
+    if !report.has_random_schedule() && has_few_outages(summary) {
+        text.push_str(if report.args.is_what_if() {
             PLAN_HINT
         } else {
             REPEAT_HINT
         });
     }
-    let results = &info.verdict.expectations;
+    let results = &report.verdict.expectations;
     if !results.is_empty() {
         let _ = write!(text, "\n{}", expectations::to_text(results));
         if summary.seeds > 1 {
             text.push_str(&expectations::describe_worst_seeds(results, |seed| {
-                info.args.seed_command(seed)
+                report.args.seed_command(seed)
             }));
         }
     }
@@ -283,8 +283,8 @@ pub(crate) struct Finding {
 }
 
 /// The outages of runs without a violation, and what limits the meaning of their result.
-pub(crate) fn findings(info: &CampaignInfo<'_>) -> Vec<Finding> {
-    let summary = &info.summary;
+pub(crate) fn findings(report: &CampaignReport<'_>) -> Vec<Finding> {
+    let summary = &report.summary;
     if summary.seeds == 0 {
         return Vec::new();
     }
@@ -299,7 +299,7 @@ pub(crate) fn findings(info: &CampaignInfo<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (omission, seeds) in &summary.omissions {
         // With random faults, it is common that the event which triggers an operation never occurs.
-        if *omission == Omission::NoTrigger && info.has_random_schedule() {
+        if *omission == Omission::NoTrigger && report.has_random_schedule() {
             continue;
         }
         findings.push(warning(paragraph(&format!(
@@ -310,47 +310,47 @@ pub(crate) fn findings(info: &CampaignInfo<'_>) -> Vec<Finding> {
     }
     let measures = &summary.measures;
     findings.push(note(metrics::describe_outages(measures)));
-    if let Some(catalog) = info.catalog() {
+    if let Some(catalog) = report.catalog() {
         findings.push(note(metrics::describe_by_replicas(measures, catalog)));
     }
-    if info.has_random_schedule() {
+    if report.has_random_schedule() {
         findings.push(note(describe_required_service(summary)));
     } else {
         findings.push(warning(metrics::describe_surprises(measures)));
     }
-    if let Some(node) = info.basis.scenario.driver_hosts().first()
-        && !info.has_random_schedule()
+    if let Some(node) = report.basis.scenario.driver_hosts().first()
+        && !report.has_random_schedule()
     {
         findings.push(note(paragraph(&format!(
             "The driver is assumed to start on {node}, and to fail with that node."
         ))));
     }
-    findings.push(warning(describe_store_majority(info)));
+    findings.push(warning(describe_store_majority(report)));
     findings.push(warning(describe_misread_batches(summary)));
     findings.retain(|finding| !finding.text.is_empty());
     findings
 }
 
 /// What `--all` adds. Each part begins with an empty line.
-fn describe_details(info: &CampaignInfo<'_>) -> String {
-    let summary = &info.summary;
+fn describe_details(report: &CampaignReport<'_>) -> String {
+    let summary = &report.summary;
     if summary.seeds == 0 {
         return String::new();
     }
     let measures = &summary.measures;
     let mut text = String::new();
-    if !info.has_random_schedule() && !summary.partition_time.total.is_zero() {
+    if !report.has_random_schedule() && !summary.partition_time.total.is_zero() {
         let _ = write!(text, "\n{}", describe_required_service(summary));
     }
     text.push_str(&outages::to_text(summary));
-    if info.args.is_what_if() {
-        text.push_str(&metrics::describe_objects(measures, info.catalog()));
+    if report.args.is_what_if() {
+        text.push_str(&metrics::describe_objects(measures, report.catalog()));
     }
     let _ = write!(text, "\n{}", metrics::to_text(measures));
     if let Some(first) = measures
         .first_refusal
         .as_ref()
-        .filter(|_| info.has_random_schedule())
+        .filter(|_| report.has_random_schedule())
     {
         let _ = write!(
             text,
@@ -372,9 +372,9 @@ fn describe_details(info: &CampaignInfo<'_>) -> String {
             wrapped_list(unchecked.into_iter().map(str::to_owned))
         );
     }
-    let exempt: Vec<_> = info.exemptions().collect();
+    let exempt: Vec<_> = report.exemptions().collect();
     if !exempt.is_empty() {
-        let title = format!("not promised by {}", info.basis.scenario.model.name());
+        let title = format!("not promised by {}", report.basis.scenario.model.name());
         let table = Table::of(&exempt)
             .left(&title, |(name, _)| (*name).to_owned())
             .left("reason (none of them concerns safety)", |(_, reason)| {
@@ -386,8 +386,8 @@ fn describe_details(info: &CampaignInfo<'_>) -> String {
 }
 
 /// A sentence if the store has stopped, or could have with other voters. Otherwise empty.
-fn describe_store_majority(info: &CampaignInfo<'_>) -> String {
-    match info.store_majority() {
+fn describe_store_majority(report: &CampaignReport<'_>) -> String {
+    match report.store_majority() {
         StoreMajority::Kept => String::new(),
         StoreMajority::Uncertain => paragraph(
             "The store kept its majority, because its voters are assumed to be the first nodes, one \
