@@ -2,6 +2,7 @@
 //! versions.
 
 pub(crate) mod baseline;
+pub(crate) mod cluster;
 pub(crate) mod environment;
 pub(crate) mod files;
 pub(crate) mod ignite;

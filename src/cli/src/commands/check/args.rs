@@ -13,11 +13,11 @@ use leasehold_sim::campaign::{DEFAULT_SEEDS, run_duration};
 use leasehold_sim::transcript::Filter;
 use leasehold_text::duration;
 
+use crate::args::cluster::ClusterArgs;
 use crate::args::operations::OperationArgs;
 use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::stores::SimulatedStore;
-use crate::output::basis::ClusterArgs;
 use crate::output::{self, CommandError, file};
 
 /// Check under simulated faults that no lease is lost or held twice

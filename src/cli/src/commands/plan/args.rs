@@ -15,9 +15,9 @@ use leasehold_sim::plan::storage::Capacity;
 use leasehold_sim::plan::sweep::{Setting, Sweep, to_flags};
 use leasehold_text::duration;
 
+use crate::args::cluster::ClusterArgs;
 use crate::args::leases::LeasesArgs;
 use crate::args::user_settings::UserSettings;
-use crate::output::basis::ClusterArgs;
 use crate::output::{CommandError, print_message};
 
 const STORAGE: &str = "Stored bytes";
