@@ -23,150 +23,55 @@ const MAX_BAR_WIDTH: u64 = 40;
 /// figures.
 const MAX_OBJECT_ROWS: usize = 10;
 
-/// Label, JSON key and values of each distribution.
-pub(super) fn distributions(
-    measures: &RunMetrics,
-) -> [(&'static str, &'static str, &Distribution); 6] {
+/// The label, the JSON key and the value of a measurement.
+type Row<T> = (&'static str, &'static str, T);
+
+/// The measured durations.
+#[rustfmt::skip]
+pub(super) fn distributions(measures: &RunMetrics) -> [Row<&Distribution>; 6] {
     [
         ("outage of a partition", "unserved_us", &measures.unserved),
-        (
-            "sum for each partition",
-            "unserved_per_group_us",
-            &measures.unserved_per_group,
-        ),
-        (
-            "planned move of a lease",
-            "planned_moves_us",
-            &measures.planned_moves,
-        ),
-        (
-            "wait for the first lease",
-            "first_served_us",
-            &measures.first_served,
-        ),
-        (
-            "time between two leases",
-            "lease_gaps_us",
-            &measures.lease_gaps,
-        ),
-        (
-            "margin of a renewal",
-            "margins_us",
-            &measures.renewal_margins,
-        ),
+        ("sum for each partition", "unserved_per_group_us", &measures.unserved_per_group),
+        ("planned move of a lease", "planned_moves_us", &measures.planned_moves),
+        ("wait for the first lease", "first_served_us", &measures.first_served),
+        ("time between two leases", "lease_gaps_us", &measures.lease_gaps),
+        ("margin of a renewal", "margins_us", &measures.renewal_margins),
     ]
 }
 
-/// A label, the JSON key and the value of a count.
-type Count = (&'static str, &'static str, u64);
-
 /// The counts that are of interest even without faults, such as batches and messages.
-pub(super) fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
+#[rustfmt::skip]
+pub(super) fn usual_counts(measures: &RunMetrics) -> [Row<u64>; 9] {
     [
         ("batches written", "batches", measures.batches),
-        (
-            "bytes of these batches",
-            "written_bytes",
-            measures.written_bytes,
-        ),
-        (
-            "bytes in the naive format",
-            "naive_bytes",
-            measures.naive_bytes,
-        ),
+        ("bytes of these batches", "written_bytes", measures.written_bytes),
+        ("bytes in the naive format", "naive_bytes", measures.naive_bytes),
         ("messages", "messages", measures.traffic.messages),
-        (
-            "events streamed by the store",
-            "streamed",
-            measures.traffic.streamed,
-        ),
-        (
-            "leases that went to another node",
-            "holder_changes",
-            measures.holder_changes,
-        ),
-        (
-            "leases moved for balance or a drain",
-            "moved",
-            measures.moved_leases,
-        ),
-        (
-            "load of the busiest node, % of average",
-            "busiest_percent",
-            measures.busiest_percent,
-        ),
-        (
-            "its load at the end, % of average",
-            "busiest_at_end",
-            measures.busiest_at_end,
-        ),
+        ("events streamed by the store", "streamed", measures.traffic.streamed),
+        ("leases that went to another node", "holder_changes", measures.holder_changes),
+        ("leases moved for balance or a drain", "moved", measures.moved_leases),
+        ("load of the busiest node, % of average", "busiest_percent", measures.busiest_percent),
+        ("its load at the end, % of average", "busiest_at_end", measures.busiest_at_end),
     ]
 }
 
 /// Counts that are 0 in a cluster without faults.
-pub(super) fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
+#[rustfmt::skip]
+pub(super) fn fault_counts(measures: &RunMetrics) -> [Row<u64>; 13] {
     [
-        (
-            "partitions without a majority at the end",
-            "without_majority",
-            measures.without_majority,
-        ),
-        (
-            "partitions not served at the end",
-            "unserved_at_end",
-            measures.unserved_at_end,
-        ),
-        (
-            "client requests not served",
-            "unserved_requests",
-            measures.unserved_requests,
-        ),
-        (
-            "leases that ended while their holder was up",
-            "false_expiries",
-            measures.false_expiries,
-        ),
-        (
-            "leases that expired on a running holder",
-            "expiries",
-            measures.expiries,
-        ),
-        (
-            "renewals that were missed or too late",
-            "missed_renewals",
-            measures.missed_renewals,
-        ),
-        (
-            "other renewals without a margin",
-            "close_renewals",
-            measures.close_renewals,
-        ),
-        (
-            "writes that another write had overtaken",
-            "conflicts",
-            measures.conflicts,
-        ),
-        (
-            "writes with an unknown outcome",
-            "unknown_outcomes",
-            measures.unknown_outcomes,
-        ),
-        (
-            "writes that the store refused",
-            "failed_writes",
-            measures.failed_writes,
-        ),
-        (
-            "operations that were refused",
-            "refusals",
-            measures.refusals,
-        ),
+        ("partitions without a majority at the end", "without_majority", measures.without_majority),
+        ("partitions not served at the end", "unserved_at_end", measures.unserved_at_end),
+        ("client requests not served", "unserved_requests", measures.unserved_requests),
+        ("leases that ended while their holder was up", "false_expiries", measures.false_expiries),
+        ("leases that expired on a running holder", "expiries", measures.expiries),
+        ("renewals that were missed or too late", "missed_renewals", measures.missed_renewals),
+        ("other renewals without a margin", "close_renewals", measures.close_renewals),
+        ("writes that another write had overtaken", "conflicts", measures.conflicts),
+        ("writes with an unknown outcome", "unknown_outcomes", measures.unknown_outcomes),
+        ("writes that the store refused", "failed_writes", measures.failed_writes),
+        ("operations that were refused", "refusals", measures.refusals),
         ("messages lost", "messages_lost", measures.traffic.lost),
-        (
-            "messages duplicated",
-            "messages_doubled",
-            measures.traffic.duplicated,
-        ),
+        ("messages duplicated", "messages_doubled", measures.traffic.duplicated),
     ]
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use leasehold_embed::clock::monotonic;
 use leasehold_format::model::time::DurationExt;
 use leasehold_sim::campaign::CampaignSummary;
 
@@ -37,7 +38,7 @@ impl Progress {
         Self {
             total_seeds,
             time_limit,
-            started_at: now(),
+            started_at: monotonic(),
             last_shown: Duration::ZERO,
             _status_line: StatusLineGuard::new(&bar),
             bar,
@@ -96,11 +97,6 @@ impl Progress {
         self.bar.finish_and_clear();
         self.started_at.elapsed()
     }
-}
-
-#[allow(clippy::disallowed_methods, reason = "progress is in real time")]
-fn now() -> Instant {
-    Instant::now()
 }
 
 /// Lets a signal such as Ctrl-C stop the runs, so that `check` can still print its report. A second

@@ -12,7 +12,7 @@ use leasehold_sim::plan::trial::Trial;
 
 use crate::commands::plan::settings::ListedSettings;
 use crate::output::basis::Basis;
-use crate::output::{self, counted, paragraph, short_duration, utc};
+use crate::output::{counted, paragraph, short_duration, utc};
 
 /// 100 years. If a limit is exceeded only after more days than this, the report gives no date for
 /// it.
@@ -85,25 +85,6 @@ pub(super) fn short_name(nodes: &[NodeName]) -> Option<&NodeName> {
 /// An underlined title.
 pub(crate) fn heading(title: &str) -> String {
     format!("{title}\n{}\n", "-".repeat(title.len()))
-}
-
-/// A warning if the cluster can store a batch from which real Ignite nodes would read wrong
-/// holders. Otherwise empty.
-pub(crate) fn misread_warning(trial: &Trial) -> String {
-    let when = match trial.restarts_until_misread() {
-        None => return String::new(),
-        Some(0) => "the present batch".to_owned(),
-        Some(1) => {
-            "this can happen if a restarted node gets a new lease, for example of a new table, \
-             while it still has an old lease"
-                .to_owned()
-        }
-        Some(restarts) => format!(
-            "this can happen if {restarts} restarted nodes get new leases, for example of new \
-             tables, while they still have old leases"
-        ),
-    };
-    output::misread_warning(&when) + "\n"
 }
 
 /// The size of the cluster, in one sentence.

@@ -17,12 +17,12 @@ use leasehold_sim::plan::trial::Trial;
 
 use crate::commands::plan::problems::describe_lapse_cause;
 use crate::commands::plan::report::{
-    MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent,
+    MAX_DAYS, Report, days_text, growing_objects, in_seconds, percent,
 };
 use crate::commands::plan::sweep::TIGHT;
 use crate::output::basis::Basis;
 use crate::output::stored_text::describe_storage;
-use crate::output::{bytes, count, counted, paragraph};
+use crate::output::{bytes, count, counted, misread_warning, paragraph};
 
 /// How bad the subject of a statement is, with the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -214,11 +214,22 @@ fn unsafe_drift() -> Statement {
 
 /// A warning if real Ignite nodes could read wrong holders from a batch.
 fn misread(trial: &Trial) -> Option<Statement> {
-    let severity = match trial.restarts_until_misread()? {
+    let restarts = trial.restarts_until_misread()?;
+    let when = match restarts {
+        0 => "the present batch".to_owned(),
+        1 => "this can happen if a restarted node gets a new lease, for example of a new table, \
+             while it still has an old lease"
+            .to_owned(),
+        _ => format!(
+            "this can happen if {restarts} restarted nodes get new leases, for example of new \
+             tables, while they still have old leases"
+        ),
+    };
+    let severity = match restarts {
         0 => Severity::Broken,
         _ => Severity::AtRisk,
     };
-    let text = misread_warning(trial).trim_end().replace('\n', " ");
+    let text = misread_warning(&when).replace('\n', " ");
     Some(Statement::new(severity, text))
 }
 
