@@ -240,7 +240,7 @@ impl SizeReport {
         } = reader;
         let total = &buckets.total;
         let mut outages = Vec::new();
-        if total.batches > 0 {
+        if total.totals.batches > 0 {
             outages = read_outages(store, total)?;
             if request.until.is_some() {
                 commits.extend(read_later_commits(store, at, total.last.time)?);
@@ -279,7 +279,7 @@ pub fn summarize(
     size_records: &[SizeRecord],
 ) -> Result<SizeSummary, StoreError> {
     let sums = SizeSums::of(size_records);
-    if sums.batches == 0 {
+    if sums.totals.batches == 0 {
         return Ok(SizeSummary::default());
     }
     let mut commits = read_later_commits(store, store.revision()?, sums.last.time)?;
@@ -326,8 +326,13 @@ fn read_later_commits(
 }
 
 fn commit_figures(sums: &SizeSums, commits: &[CommitWindow]) -> Option<CommitFigures> {
-    CommitFigures::of(commits, sums.batches, sums.first.time, sums.last.time)
-        .filter(|_| sums.batches > 0)
+    CommitFigures::of(
+        commits,
+        sums.totals.batches,
+        sums.first.time,
+        sums.last.time,
+    )
+    .filter(|_| sums.totals.batches > 0)
 }
 
 /// A report while it is read.
@@ -351,7 +356,7 @@ impl ReportReader {
             }
             Part::Merged(bucket) => {
                 let sums = &bucket.sums;
-                let is_in_range = sums.batches > 0
+                let is_in_range = sums.totals.batches > 0
                     && sums.last.time >= self.request.since
                     && self
                         .request
@@ -364,7 +369,7 @@ impl ReportReader {
                     self.merged = Some(MergedRange {
                         first_time: total.first.time,
                         last_time: total.last.time,
-                        batches: total.batches,
+                        batches: total.totals.batches,
                     });
                 }
             }
@@ -376,7 +381,10 @@ impl ReportReader {
 
     fn add_sums(&mut self, sums: &SizeSums, step: Duration) -> Result<(), ReportError> {
         if let Some(peaks) = sums.peaks.as_ref().filter(|_| self.request.largest > 0) {
-            let key = (Reverse(peaks.largest.bytes()), self.buckets.total.batches);
+            let key = (
+                Reverse(peaks.largest.bytes()),
+                self.buckets.total.totals.batches,
+            );
             self.largest.insert(key, peaks.largest.clone());
             if self.largest.len() > self.request.largest {
                 self.largest.pop_last();
@@ -490,14 +498,14 @@ impl Bucket {
         SizeBucket {
             from: self.from,
             to: self.to,
-            batches: sums.batches,
+            batches: sums.totals.batches,
             leases: sums.max_leases,
-            stored_bytes: sums.stored_bytes(),
-            record_bytes: sums.record_bytes(),
+            stored_bytes: sums.totals.stored_bytes(),
+            record_bytes: sums.totals.record_bytes,
             formats: sums.formats(),
-            naive_bytes: sums.naive_bytes,
+            naive_bytes: sums.totals.naive_bytes,
             largest_bytes: sums.largest_bytes,
-            bookkeeping_bytes: sums.bookkeeping_bytes,
+            bookkeeping_bytes: sums.totals.bookkeeping_bytes,
             largest: sums
                 .peaks
                 .as_ref()

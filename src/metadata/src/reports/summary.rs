@@ -150,7 +150,7 @@ impl SizeSummary {
         };
         // A rounded size can be above the largest one.
         let size_at = |percent| Some(peaks.sizes.percentile(percent)?.min(sums.largest_bytes));
-        let stored_bytes = sums.stored_bytes();
+        let stored_bytes = sums.totals.stored_bytes();
         let running = sums.running;
         let period = Some(running.time).filter(|period| *period >= MIN_RATE_PERIOD);
         let per_day = |total: u64| Some(divide(total, period?.millis())? * MS_PER_DAY);
@@ -162,41 +162,41 @@ impl SizeSummary {
         let mut formats = sums.formats();
         for (format, figures) in formats.iter_mut() {
             let bytes = running.formats[format];
-            let whole = sums.formats[format].with_unknown(bytes.whole, sums.naive_bytes);
+            let whole = sums.formats[format].with_unknown(bytes.whole, sums.totals.naive_bytes);
             figures.bytes_per_day = whole.and_then(per_day);
             figures.bytes_per_day_with_deltas =
                 figures.bytes_with_deltas.and(per_day(bytes.with_deltas));
         }
         let [renewals, snapshots, holder_changes, tables] = sums.purposes;
         Self {
-            rows: sums.batches,
+            rows: sums.totals.batches,
             renewals: sums.renewals.count,
             first_time: Some(sums.first.time),
             last_time: Some(sums.last.time),
             longest_renewal_gap: (sums.renewals.count > 1).then_some(sums.longest_renewal_gap),
             stored_bytes,
-            record_bytes: sums.record_bytes(),
+            record_bytes: sums.totals.record_bytes,
             stored_as: stored_forms(sums),
             formats,
             snapshots: sums.whole.count,
             snapshot_bytes: sums.whole.bytes,
-            deltas: sums.batches.saturating_sub(sums.whole.count),
-            delta_bytes: sums.delta_bytes,
-            bookkeeping_bytes: sums.bookkeeping_bytes,
-            naive_bytes: sums.naive_bytes,
+            deltas: sums.totals.batches.saturating_sub(sums.whole.count),
+            delta_bytes: sums.delta_bytes(),
+            bookkeeping_bytes: sums.totals.bookkeeping_bytes,
+            naive_bytes: sums.totals.naive_bytes,
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
-            mean_stored_bytes: divide(stored_bytes, sums.batches),
+            mean_stored_bytes: divide(stored_bytes, sums.totals.batches),
             largest: Some(ExplainedBatch::new(
                 &peaks.largest,
                 sums.usual_bytes(),
                 outages,
             )),
             median_bytes: size_at(50),
-            p99_bytes: size_at(99).filter(|_| sums.batches >= MIN_SAMPLES_FOR_P99 as u64),
+            p99_bytes: size_at(99).filter(|_| sums.totals.batches >= MIN_SAMPLES_FOR_P99 as u64),
             percentiles_are_estimates: peaks.sizes.is_estimate,
             busiest_second: Some(peaks.seconds.busiest(peaks.is_partly_unknown)),
             commits: None,
-            ratio: divide(sums.naive_bytes, stored_bytes),
+            ratio: divide(sums.totals.naive_bytes, stored_bytes),
             rate_period: period,
             batches_per_day: per_day(running.batches),
             stored_bytes_per_day: per_day(running.stored_bytes),
@@ -207,7 +207,7 @@ impl SizeSummary {
                 snapshots,
                 holder_changes,
                 tables,
-                bookkeeping: sums.bookkeeping_bytes,
+                bookkeeping: sums.totals.bookkeeping_bytes,
             },
             first: Some(end(sums.first, sums.whole.first)),
             last: Some(end(sums.last, sums.whole.last)),
@@ -218,7 +218,7 @@ impl SizeSummary {
 /// The size of a lease at one end of a range, in a whole batch of the stored format. `whole` has
 /// the leases and the bytes of the whole batch that is nearest to that end.
 fn bytes_per_lease(sums: &SizeSums, end: EndValues, whole: [u64; 2]) -> Option<f64> {
-    if sums.whole.count == sums.batches {
+    if sums.whole.count == sums.totals.batches {
         let [leases, bytes] = whole;
         return divide(bytes, leases);
     }
@@ -236,7 +236,7 @@ fn stored_forms(sums: &SizeSums) -> Vec<String> {
             forms.push(format.name().to_owned());
         }
     }
-    if sums.batches > sums.whole.count {
+    if sums.totals.batches > sums.whole.count {
         forms.push(DELTA_FORMAT.to_owned());
     }
     forms

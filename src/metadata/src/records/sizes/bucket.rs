@@ -18,7 +18,8 @@ use leasehold_metastorage::store::Entry;
 
 use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, checked, time_in_key};
 use crate::records::sizes::bucket_numbers::{
-    bookkeeping, details, layouts, put_numbers, read_details, read_numbers, running, sizes, totals,
+    bookkeeping, details, layouts, put_numbers, put_totals, read_details, read_numbers,
+    read_totals, running, sizes,
 };
 use crate::records::sizes::commits::{self, CommitWindow};
 use crate::records::sizes::earlier_buckets;
@@ -89,7 +90,7 @@ impl StoredBucket {
         let sums = &bucket.sums;
         let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
         let is_inside = |time| Some(bucket_start(time)) == start;
-        if sums.batches == 0 || (is_inside(sums.first.time) && is_inside(sums.last.time)) {
+        if sums.totals.batches == 0 || (is_inside(sums.first.time) && is_inside(sums.last.time)) {
             Ok(bucket)
         } else {
             let reason = "the key has another time";
@@ -108,7 +109,7 @@ impl StoredBucket {
             flags |= INCOMPLETE_FLAG;
         }
         let mut value = vec![VERSION, flags];
-        put_numbers(&mut value, totals(sums));
+        put_totals(&mut value, sums);
         put_numbers(&mut value, running(&mut sums.running));
         put_numbers(&mut value, details(sums));
         for format in STORED_FORMATS {
@@ -155,8 +156,8 @@ impl StoredBucket {
             commits::decode(reader, sums.last.time)
         });
         let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);
-        let is_consistent = purposes == sums.record_bytes()
-            && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
+        let is_consistent = purposes == sums.totals.record_bytes
+            && sums.totals.batches >= sums.whole.count.max(sums.renewals.count).max(1)
             && sums.first.time <= sums.last.time;
         // A bucket has no batches only if all its size records were damaged.
         if is_consistent || sums == SizeSums::of_damaged() {
@@ -181,7 +182,7 @@ fn read_fixed_part(reader: &mut Reader<'_>) -> Result<SizeSums, LayoutError> {
         is_incomplete: flags & INCOMPLETE_FLAG != 0,
         ..SizeSums::default()
     };
-    read_numbers(reader, totals(&mut sums))?;
+    read_totals(reader, &mut sums)?;
     read_numbers(reader, running(&mut sums.running))?;
     read_details(reader, &mut sums)?;
     for format in STORED_FORMATS {

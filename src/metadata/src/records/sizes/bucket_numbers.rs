@@ -23,15 +23,27 @@ pub(super) fn read_details(
     Ok(())
 }
 
+pub(super) fn read_totals(reader: &mut Reader<'_>, sums: &mut SizeSums) -> Result<(), DecodeError> {
+    let mut delta_bytes = 0;
+    read_numbers(reader, totals(sums, &mut delta_bytes))?;
+    sums.totals.record_bytes = sums.whole.bytes.saturating_add(delta_bytes);
+    Ok(())
+}
+
+pub(super) fn put_totals(value: &mut Vec<u8>, sums: &mut SizeSums) {
+    let mut delta_bytes = sums.delta_bytes();
+    put_numbers(value, totals(sums, &mut delta_bytes));
+}
+
 /// The first numbers of a bucket, in their stored order.
-pub(super) fn totals(sums: &mut SizeSums) -> [&mut dyn StoredNumber; 13] {
+fn totals<'a>(sums: &'a mut SizeSums, delta_bytes: &'a mut u64) -> [&'a mut dyn StoredNumber; 13] {
     [
-        &mut sums.batches,
+        &mut sums.totals.batches,
         &mut sums.max_leases,
         &mut sums.largest_bytes,
-        &mut sums.naive_bytes,
-        &mut sums.bookkeeping_bytes,
-        &mut sums.delta_bytes,
+        &mut sums.totals.naive_bytes,
+        &mut sums.totals.bookkeeping_bytes,
+        delta_bytes,
         &mut sums.whole.count,
         &mut sums.whole.bytes,
         &mut sums.renewals.count,

@@ -9,7 +9,9 @@ use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
 use leasehold_format::codec::record::header_size;
 
-use crate::records::sizes::bucket_numbers::{read_details, read_numbers, running, sizes, totals};
+use crate::records::sizes::bucket_numbers::{
+    read_details, read_numbers, read_totals, running, sizes,
+};
 use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::formats::{Accuracy, LayoutBytes, scale};
 use crate::records::sizes::layout::STORED_FORMATS;
@@ -23,15 +25,21 @@ use crate::records::sizes::sums::{RunningSums, SizeSums};
 /// starting, so all batches but the first count for the rates per day.
 pub(super) fn read_version_3(reader: &mut Reader<'_>) -> Result<SizeSums, DecodeError> {
     let mut sums = SizeSums::default();
-    read_numbers(reader, totals(&mut sums))?;
+    read_totals(reader, &mut sums)?;
     read_details(reader, &mut sums)?;
     // The weight of a format is its number of samples.
     read_formats(reader, &mut sums, 1)?;
     sums.running = RunningSums {
         time: sums.last.time - sums.first.time,
-        batches: sums.batches.saturating_sub(1),
-        stored_bytes: sums.stored_bytes().saturating_sub(sums.first.stored_bytes),
-        naive_bytes: sums.naive_bytes.saturating_sub(sums.first.naive_bytes),
+        batches: sums.totals.batches.saturating_sub(1),
+        stored_bytes: sums
+            .totals
+            .stored_bytes()
+            .saturating_sub(sums.first.stored_bytes),
+        naive_bytes: sums
+            .totals
+            .naive_bytes
+            .saturating_sub(sums.first.naive_bytes),
         ..RunningSums::default()
     };
     Ok(sums)
@@ -43,7 +51,7 @@ pub(super) fn read_version_4(reader: &mut Reader<'_>) -> Result<SizeSums, Decode
         first_is_startup: reader.u8("start flag")? != 0,
         ..SizeSums::default()
     };
-    read_numbers(reader, totals(&mut sums))?;
+    read_totals(reader, &mut sums)?;
     read_numbers(reader, running(&mut sums.running))?;
     read_details(reader, &mut sums)?;
     // The weight of a format is the size of its sampled batches in the naive format.
@@ -79,7 +87,7 @@ fn read_formats(
 }
 
 fn mean_naive_bytes(sums: &SizeSums) -> u64 {
-    sums.naive_bytes / sums.batches.max(1)
+    sums.totals.naive_bytes / sums.totals.batches.max(1)
 }
 
 /// The peaks that follow from the sums of a bucket. Each batch is assumed to have the mean size of
@@ -88,15 +96,15 @@ fn mean_naive_bytes(sums: &SizeSums) -> u64 {
 pub(super) fn estimate_peaks(sums: &SizeSums) -> Option<Peaks> {
     let mut sizes = SizeCounts::default();
     sizes.is_estimate = true;
-    let deltas = sums.batches.saturating_sub(sums.whole.count);
+    let deltas = sums.totals.batches.saturating_sub(sums.whole.count);
     for (bytes, batches) in [
         (sums.whole.bytes, sums.whole.count),
-        (sums.delta_bytes, deltas),
+        (sums.delta_bytes(), deltas),
     ] {
         sizes.add(bytes / batches.max(1), batches);
     }
     let (from, bytes) = (sums.first.time, sums.largest_bytes);
-    (sums.batches > 0).then(|| Peaks {
+    (sums.totals.batches > 0).then(|| Peaks {
         largest: Peak::OnlySize { from, bytes },
         sizes,
         seconds: Seconds::of_batch(from, bytes),
@@ -108,22 +116,23 @@ pub(super) fn estimate_peaks(sums: &SizeSums) -> Option<Peaks> {
 /// save as much as the mean one. The sizes with deltas are only known if the cluster has stored
 /// deltas throughout.
 pub(super) fn estimate_layouts(sums: &mut SizeSums) {
-    if sums.batches == 0 {
+    if sums.totals.batches == 0 {
         return;
     }
-    let mean_bookkeeping = sums.bookkeeping_bytes / sums.batches;
+    let mean_bookkeeping = sums.totals.bookkeeping_bytes / sums.totals.batches;
     sums.first.bookkeeping_bytes = mean_bookkeeping;
     sums.last.bookkeeping_bytes = mean_bookkeeping;
     sums.running.bookkeeping_bytes = mean_bookkeeping.saturating_mul(sums.running.batches);
 
     let snapshots = sums.whole.count;
-    let deltas = sums.batches.saturating_sub(snapshots);
+    let deltas = sums.totals.batches.saturating_sub(snapshots);
     let [_, snapshot_bytes, ..] = sums.purposes;
     let has_layout_delta = deltas > 0 && snapshot_bytes == sums.whole.bytes;
-    let mean_delta = sums.delta_bytes / deltas.max(1);
+    let delta_bytes = sums.delta_bytes();
+    let mean_delta = delta_bytes / deltas.max(1);
     for (format, total) in sums.formats.iter_mut() {
         let mean_snapshot =
-            (total.bytes.whole / sums.batches).saturating_add(header_size(format) as u64);
+            (total.bytes.whole / sums.totals.batches).saturating_add(header_size(format) as u64);
         let (accuracy, snapshot_bytes) = if !has_layout_delta {
             (Accuracy::Unknown, 0)
         } else if total.stored_whole == snapshots {
@@ -134,7 +143,7 @@ pub(super) fn estimate_layouts(sums: &mut SizeSums) {
             (Accuracy::Estimate, mean_snapshot.saturating_mul(snapshots))
         };
         total.accuracy_with_deltas = accuracy;
-        total.bytes.with_deltas = snapshot_bytes.saturating_add(sums.delta_bytes);
+        total.bytes.with_deltas = snapshot_bytes.saturating_add(delta_bytes);
         // The first batch of a cluster is a snapshot, which the rates per day must leave out.
         let first = if sums.first_is_startup && snapshots > 0 {
             snapshot_bytes / snapshots
@@ -142,7 +151,7 @@ pub(super) fn estimate_layouts(sums: &mut SizeSums) {
             mean_delta
         };
         let part = |naive_bytes, with_deltas| LayoutBytes {
-            whole: scale(total.bytes.whole, naive_bytes, sums.naive_bytes).unwrap_or(0),
+            whole: scale(total.bytes.whole, naive_bytes, sums.totals.naive_bytes).unwrap_or(0),
             with_deltas,
         };
         let others = total.bytes.with_deltas.saturating_sub(first);

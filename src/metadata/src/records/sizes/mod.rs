@@ -52,5 +52,5 @@ pub use crate::records::sizes::read::{read, read_last, read_page};
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::SizeRecord;
 pub use crate::records::sizes::seconds::BusiestSecond;
-pub use crate::records::sizes::sums::SizeSums;
+pub use crate::records::sizes::sums::{SizeSums, Totals};
 pub use crate::records::sizes::unrecorded::UnrecordedBytes;

@@ -113,7 +113,9 @@ pub(crate) fn first_time(
     };
     if let Some(entry) = first(SIZE_BUCKET_PREFIX)? {
         let sums = StoredBucket::from_entry(&entry).ok().map(|b| b.sums);
-        return Ok(sums.filter(|s| s.batches > 0).map(|s| s.first.time));
+        return Ok(sums
+            .filter(|sums| sums.totals.batches > 0)
+            .map(|sums| sums.first.time));
     }
     let entry = match first(SIZE_PACK_PREFIX)? {
         Some(pack) => size_records_in_pack(&pack, &Range::prefix(SIZE_PREFIX))

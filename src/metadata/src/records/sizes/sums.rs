@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
+use serde::Serialize;
 
 use crate::records::sizes::by_format::ByFormat;
 use crate::records::sizes::formats::{ComparedFormats, FormatFigures, FormatSums, LayoutBytes};
@@ -18,7 +19,7 @@ use crate::records::sizes::seconds::MAX_COUNTED_PAUSE;
 /// `u64::MAX`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct SizeSums {
-    pub(crate) batches: u64,
+    pub(crate) totals: Totals,
     pub(crate) first: EndValues,
     pub(crate) last: EndValues,
     /// Whether the first batch was stored [while its process was
@@ -29,9 +30,6 @@ pub struct SizeSums {
     pub(crate) running: RunningSums,
     pub(crate) max_leases: u64,
     pub(crate) largest_bytes: u64,
-    pub(crate) naive_bytes: u64,
-    pub(crate) bookkeeping_bytes: u64,
-    pub(crate) delta_bytes: u64,
     /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and
     /// the last.
     pub(crate) whole: Series<[u64; 2]>,
@@ -45,6 +43,70 @@ pub struct SizeSums {
     pub(crate) formats: ByFormat<FormatSums>,
     /// `None` if there are no batches.
     pub(crate) peaks: Option<Peaks>,
+}
+
+/// The number and the bytes of some batches. This part of the sums is also known for the buckets of
+/// a saved report, so a comparison with a baseline adds up only these.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct Totals {
+    /// Number of batches.
+    pub batches: u64,
+    /// Size of all snapshots and deltas.
+    pub record_bytes: u64,
+    /// Size of all other keys and values.
+    pub bookkeeping_bytes: u64,
+    /// What the batches would take in the naive format.
+    pub naive_bytes: u64,
+}
+
+impl Totals {
+    /// The totals of a single batch.
+    pub(crate) const fn of(size_record: &SizeRecord) -> Self {
+        Self {
+            batches: 1,
+            record_bytes: size_record.record_bytes,
+            bookkeeping_bytes: size_record.bookkeeping_bytes,
+            naive_bytes: size_record.naive_bytes,
+        }
+    }
+
+    pub(crate) const fn new(
+        batches: u64,
+        stored_bytes: u64,
+        record_bytes: u64,
+        naive_bytes: u64,
+    ) -> Self {
+        Self {
+            batches,
+            record_bytes,
+            bookkeeping_bytes: stored_bytes.saturating_sub(record_bytes),
+            naive_bytes,
+        }
+    }
+
+    /// Combines each figure with the same figure of `other`.
+    pub(crate) fn zip(self, other: Self, combine: impl Fn(u64, u64) -> u64) -> Self {
+        Self {
+            batches: combine(self.batches, other.batches),
+            record_bytes: combine(self.record_bytes, other.record_bytes),
+            bookkeeping_bytes: combine(self.bookkeeping_bytes, other.bookkeeping_bytes),
+            naive_bytes: combine(self.naive_bytes, other.naive_bytes),
+        }
+    }
+
+    /// A share of each figure, rounded.
+    pub(crate) fn scaled(self, share: f64) -> Self {
+        self.zip(self, |number, _| (number as f64 * share).round() as u64)
+    }
+
+    pub(crate) fn append(&mut self, later: Self) {
+        *self = self.zip(later, u64::saturating_add);
+    }
+
+    /// Size of all keys and values.
+    pub const fn stored_bytes(&self) -> u64 {
+        self.record_bytes.saturating_add(self.bookkeeping_bytes)
+    }
 }
 
 /// The values that the sums keep of their first and of their last size record.
@@ -143,7 +205,7 @@ impl From<&SizeRecord> for SizeSums {
             formats[format].stored_whole = 1;
         }
         Self {
-            batches: 1,
+            totals: Totals::of(size_record),
             first: values,
             last: values,
             first_is_startup: size_record.is_startup,
@@ -151,13 +213,6 @@ impl From<&SizeRecord> for SizeSums {
             running: RunningSums::default(),
             max_leases: size_record.leases,
             largest_bytes: size_record.record_bytes,
-            naive_bytes: size_record.naive_bytes,
-            bookkeeping_bytes: size_record.bookkeeping_bytes,
-            delta_bytes: if size_record.is_delta() {
-                size_record.record_bytes
-            } else {
-                0
-            },
             whole: Series::of(size_record, whole),
             renewals: Series::of(
                 size_record,
@@ -211,10 +266,10 @@ impl SizeSums {
         self.is_incomplete |= later.is_incomplete;
         let is_soon = later.first.time - self.last.time <= MAX_COUNTED_PAUSE;
         let bytes_between = if is_soon { later.first.other_bytes } else { 0 };
-        if self.batches == 0 {
+        if self.totals.batches == 0 {
             self.first = later.first;
             self.first_is_startup = later.first_is_startup;
-        } else if later.batches > 0 && !later.first_is_startup {
+        } else if later.totals.batches > 0 && !later.first_is_startup {
             self.running.append(&RunningSums {
                 time: later.first.time - self.last.time,
                 batches: 1,
@@ -225,7 +280,7 @@ impl SizeSums {
             });
         }
         self.running.append(&later.running);
-        if later.batches > 0 {
+        if later.totals.batches > 0 {
             self.last = later.last;
         }
         let gap = if self.renewals.count > 0 && later.renewals.count > 0 {
@@ -237,10 +292,7 @@ impl SizeSums {
         self.longest_renewal_gap = self.longest_renewal_gap.max(gap);
         self.max_leases = self.max_leases.max(later.max_leases);
         self.largest_bytes = self.largest_bytes.max(later.largest_bytes);
-        add(&mut self.batches, later.batches);
-        add(&mut self.naive_bytes, later.naive_bytes);
-        add(&mut self.bookkeeping_bytes, later.bookkeeping_bytes);
-        add(&mut self.delta_bytes, later.delta_bytes);
+        self.totals.append(later.totals);
         self.whole.append(&later.whole);
         self.renewals.append(&later.renewals);
         for (sum, bytes) in self.purposes.iter_mut().zip(later.purposes) {
@@ -261,14 +313,9 @@ impl SizeSums {
         self.last.time
     }
 
-    /// Size of all snapshots and deltas, bytes.
-    pub(crate) const fn record_bytes(&self) -> u64 {
-        self.whole.bytes.saturating_add(self.delta_bytes)
-    }
-
-    /// Size of all keys and values, bytes.
-    pub(crate) const fn stored_bytes(&self) -> u64 {
-        self.record_bytes().saturating_add(self.bookkeeping_bytes)
+    /// Size of all deltas, bytes.
+    pub(crate) const fn delta_bytes(&self) -> u64 {
+        self.totals.record_bytes.saturating_sub(self.whole.bytes)
     }
 
     /// The size up to which a batch needs no explanation: the median, plus the 1 % by which an
@@ -283,7 +330,9 @@ impl SizeSums {
     }
 
     pub(crate) fn formats(&self) -> ComparedFormats {
-        ByFormat::from_fn(|format| self.formats[format].figures(self.batches, self.naive_bytes))
+        ByFormat::from_fn(|format| {
+            self.formats[format].figures(self.totals.batches, self.totals.naive_bytes)
+        })
     }
 
     /// The median times of a batch that has `naive_bytes` in the naive format, without sizes.

@@ -197,7 +197,7 @@ impl Run {
         if let Some(rows) = self.saved.as_ref().and_then(|saved| saved.rows.as_ref()) {
             let first = rows.partition_point(|row| row.time < times.start);
             let end = rows.partition_point(|row| row.time < times.end);
-            if (end - first) as u64 == figures.batches {
+            if (end - first) as u64 == figures.totals.batches {
                 summary = SizeSummary::of(&rows[first..end]);
             }
         }
@@ -212,8 +212,8 @@ impl Run {
         let second = summary
             .busiest_second
             .filter(|second| second.time < times.end && times.start < second.time + SECOND);
-        let other_batches = summary.rows.abs_diff(figures.batches);
-        let is_close = other_batches as f64 <= MAX_ERROR * figures.batches as f64;
+        let other_batches = summary.rows.abs_diff(figures.totals.batches);
+        let is_close = other_batches as f64 <= MAX_ERROR * figures.totals.batches as f64;
         RunTotals {
             figures,
             median_bytes: summary.median_bytes.filter(|_| is_close),

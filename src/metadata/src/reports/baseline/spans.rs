@@ -9,6 +9,7 @@ use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use serde::Serialize;
 
 use crate::records::SizeRecord;
+use crate::records::sizes::Totals;
 use crate::reports::sizes::SizeBucket;
 use crate::reports::summary::SizeSummary;
 
@@ -21,12 +22,9 @@ pub(super) const MAX_ERROR: f64 = 0.01;
 pub struct Span {
     /// The time of the batches.
     pub times: Range<ClusterTime>,
-    pub(super) batches: u64,
+    pub(super) totals: Totals,
     /// `None` unless the span is a single batch.
     pub(super) single: Option<SingleBatch>,
-    stored_bytes: u64,
-    record_bytes: u64,
-    naive_bytes: u64,
     /// No batch of the span is larger than this.
     max_bytes: u64,
     /// The time of a batch that has `max_bytes`. `None` if all batches may be smaller.
@@ -49,13 +47,13 @@ pub(super) struct Bounds {
 
 /// The figures of a run in a period.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-#[allow(missing_docs)] // The sums have the same meaning as in a `SizeBucket`.
 pub struct Figures {
-    pub batches: u64,
+    /// The sums of the batches.
+    #[serde(flatten)]
+    pub totals: Totals,
+    /// Size of all keys and values.
     pub stored_bytes: u64,
-    pub record_bytes: u64,
-    pub bookkeeping_bytes: u64,
-    pub naive_bytes: u64,
+    /// Size of the largest batch, if that is known.
     pub largest_bytes: Option<u64>,
     /// Whether these figures are estimates, because an end of the period is inside a bucket.
     pub is_estimate: bool,
@@ -77,14 +75,11 @@ impl Span {
     pub fn of_row(row: &SizeRecord) -> Self {
         Self {
             times: row.time..row.time + MILLISECOND,
-            batches: 1,
+            totals: Totals::of(row),
             single: Some(SingleBatch {
                 is_renewal: row.is_renewal(),
                 is_startup: row.is_startup,
             }),
-            stored_bytes: row.stored_bytes,
-            record_bytes: row.record_bytes,
-            naive_bytes: row.naive_bytes,
             max_bytes: row.record_bytes,
             largest_time: Some(row.time),
         }
@@ -95,11 +90,13 @@ impl Span {
         let times = bucket.from.max(all.start)..bucket.to.min(all.end);
         let largest = bucket.largest.as_ref();
         Self {
-            batches: bucket.batches,
+            totals: Totals::new(
+                bucket.batches,
+                bucket.stored_bytes,
+                bucket.record_bytes,
+                bucket.naive_bytes,
+            ),
             single: None,
-            stored_bytes: bucket.stored_bytes,
-            record_bytes: bucket.record_bytes,
-            naive_bytes: bucket.naive_bytes,
             max_bytes: bucket.largest_bytes,
             largest_time: Some(largest.map_or(times.start, |batch| batch.time)),
             times,
@@ -114,13 +111,13 @@ impl Span {
     /// share of the renewals, and perhaps all other batches, and each can be as large as the
     /// largest.
     fn most_bytes_in(&self, part: Duration, renewal_interval: Duration) -> f64 {
-        let batches = self.batches as f64;
+        let batches = self.totals.batches as f64;
         let renewals = self.length().div_duration_f64(renewal_interval);
         let irregular = (batches - renewals).abs().round();
         let most_batches = part.div_duration_f64(renewal_interval).ceil() + irregular;
-        let bookkeeping = self.stored_bytes.saturating_sub(self.record_bytes) as f64;
+        let bookkeeping = self.totals.bookkeeping_bytes as f64;
         let batch_bytes = self.max_bytes as f64 + bookkeeping / batches.max(1.0);
-        (most_batches * batch_bytes).min(self.stored_bytes as f64)
+        (most_batches * batch_bytes).min(self.totals.stored_bytes() as f64)
     }
 }
 
@@ -139,25 +136,28 @@ pub(super) fn join(
         .filter(|span| !span.times.is_empty())
         .collect();
     // Releases up to 0.7.0 saved no buckets of the merged batches, but the summary includes them.
-    let unlisted = |total: u64, of: fn(&Span) -> u64| {
-        let listed = spans.iter().chain(&rows).map(of);
-        listed.fold(total, u64::saturating_sub)
-    };
+    let whole = Totals::new(
+        summary.rows,
+        summary.stored_bytes,
+        summary.record_bytes,
+        summary.naive_bytes,
+    );
+    let listed = spans.iter().chain(&rows);
+    let unlisted = listed.fold(whole, |rest, span| {
+        rest.zip(span.totals, u64::saturating_sub)
+    });
     let times = spans.last().map_or(all.start, |span| span.times.end)..before_rows.end;
     let largest = summary.largest.as_ref();
     let rest = Span {
-        batches: unlisted(summary.rows, |span| span.batches),
+        totals: unlisted,
         single: None,
-        stored_bytes: unlisted(summary.stored_bytes, |span| span.stored_bytes),
-        record_bytes: unlisted(summary.record_bytes, |span| span.record_bytes),
-        naive_bytes: unlisted(summary.naive_bytes, |span| span.naive_bytes),
         max_bytes: largest.map_or(summary.record_bytes, |batch| batch.record_bytes),
         largest_time: largest
             .map(|batch| batch.time)
             .filter(|time| times.contains(time)),
         times,
     };
-    if rest.batches > 0 && !rest.times.is_empty() {
+    if unlisted.batches > 0 && !rest.times.is_empty() {
         spans.push(rest);
     }
     spans.extend(rows);
@@ -178,17 +178,19 @@ pub(super) fn add_up(
         let length = span.length();
         let overlap = span.times.end.min(times.end) - span.times.start.max(times.start);
         let is_whole = overlap == length;
-        let add = |sum: &mut u64, number: u64| {
-            let part = (number as f64 * overlap.div_duration_f64(length)).round() as u64;
-            *sum = sum.saturating_add(if is_whole { number } else { part });
-        };
-        add(&mut figures.batches, span.batches);
-        add(&mut figures.stored_bytes, span.stored_bytes);
-        add(&mut figures.record_bytes, span.record_bytes);
-        add(&mut figures.naive_bytes, span.naive_bytes);
+        let share = overlap.div_duration_f64(length);
+        let totals = span.totals;
+        figures.totals.append(if is_whole {
+            totals
+        } else {
+            totals.scaled(share)
+        });
         figures.is_estimate |= !is_whole;
 
-        let (stored, bounds) = (span.stored_bytes as f64, &mut figures.stored_bounds);
+        let (stored, bounds) = (
+            span.totals.stored_bytes() as f64,
+            &mut figures.stored_bounds,
+        );
         if is_whole {
             bounds.low += stored;
             bounds.high += stored;
@@ -209,6 +211,6 @@ pub(super) fn add_up(
     }
     is_largest_known |= figures.largest_bounds.low >= figures.largest_bounds.high;
     figures.largest_bytes = figures.largest_bytes.filter(|_| is_largest_known);
-    figures.bookkeeping_bytes = figures.stored_bytes.saturating_sub(figures.record_bytes);
+    figures.stored_bytes = figures.totals.stored_bytes();
     figures
 }

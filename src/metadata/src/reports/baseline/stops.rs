@@ -184,7 +184,7 @@ fn locate(
     let mut missing = Duration::ZERO;
     let mut previous_end = whole.start;
     for span in sums {
-        let batches = u32::try_from(span.batches).unwrap_or(u32::MAX);
+        let batches = u32::try_from(span.totals.batches).unwrap_or(u32::MAX);
         let unused = (span.times.end - previous_end)
             .saturating_sub(renewal_interval.saturating_mul(batches));
         if unused > jitter(renewal_interval) {

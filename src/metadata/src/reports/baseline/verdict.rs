@@ -119,7 +119,7 @@ fn check_last_batches(runs: &Runs, limit: Threshold) -> Option<String> {
 fn compare(runs: &Runs, period: &Range<Duration>, limit: Threshold) -> Findings {
     let (old, new) = (runs.baseline.figures(period), runs.current.figures(period));
     let mut old_stored = old.stored_bounds;
-    if old.batches != new.batches {
+    if old.totals.batches != new.totals.batches {
         // If one run was running a little longer, its further batches can fake a growth or hide
         // one.
         let old_time = runs.baseline.running_seconds(period);

@@ -50,13 +50,13 @@ fn cells(totals: &RunTotals) -> [(&'static str, Cell); 8] {
     let percentile = |value| Cell::bytes(value, totals.distribution_is_estimate);
     let batches = Cell {
         show: count,
-        ..sum(figures.batches)
+        ..sum(figures.totals.batches)
     };
     [
         ("batches", batches),
         ("stored", sum(figures.stored_bytes)),
-        ("  for bookkeeping", sum(figures.bookkeeping_bytes)),
-        ("naive", sum(figures.naive_bytes)),
+        ("  for bookkeeping", sum(figures.totals.bookkeeping_bytes)),
+        ("naive", sum(figures.totals.naive_bytes)),
         ("largest batch", largest(&figures)),
         ("median batch", percentile(totals.median_bytes)),
         ("99th percentile", percentile(totals.p99_bytes)),
@@ -134,7 +134,7 @@ pub(crate) fn write_csv(out: &mut impl Write, comparison: &Comparison) -> io::Re
     csv.write_record(CSV_HEADER.split(','))?;
     let cells = |run: Figures| {
         (
-            run.batches,
+            run.totals.batches,
             run.stored_bytes,
             run.largest_bytes,
             run.is_estimate,
