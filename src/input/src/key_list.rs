@@ -8,6 +8,7 @@ use leasehold_text::encoding::{self, to_utf8};
 use leasehold_text::numbers::count;
 use thiserror::Error;
 
+use crate::layout::Fields;
 use crate::line_reader::{LineError, LineReader};
 use crate::whole_number;
 
@@ -64,6 +65,7 @@ pub fn read(
     let mut input = BufReader::with_capacity(READ_BYTES, to_utf8(input));
     let mut lines = LineReader::new(&mut input);
     let mut counts = LineCounts::default();
+    let mut fields = Fields::default();
     for line in 1.. {
         let failed = |reason| KeyListError { line, reason };
         let text = match lines.next_line() {
@@ -76,7 +78,7 @@ pub fn read(
         if text.trim_ascii().is_empty() {
             continue;
         }
-        let (key, weight) = parse_line(text).map_err(failed)?;
+        let (key, weight) = parse_line(text, &mut fields).map_err(failed)?;
         counts.keys += 1;
         if weight.is_some() {
             counts.weighted += 1;
@@ -89,7 +91,7 @@ pub fn read(
 }
 
 /// Splits a line into key and weight.
-fn parse_line(line: &str) -> Result<(&str, Option<u64>), String> {
+fn parse_line<'a>(line: &'a str, fields: &'a mut Fields) -> Result<(&'a str, Option<u64>), String> {
     if line.starts_with('\u{feff}') {
         return Err("a byte order mark within the file: remove it".to_owned());
     }
@@ -99,9 +101,17 @@ fn parse_line(line: &str) -> Result<(&str, Option<u64>), String> {
     let Some((key, weight)) = split.or_else(|| line.rsplit_once('\t')) else {
         return Ok((line.trim_ascii(), None));
     };
-    let (key, weight) = (key.trim_ascii(), weight.trim_ascii());
+    let (mut key, mut weight) = (key.trim_ascii(), weight.trim_ascii());
     // Quotes may be part of a key, unless the weight shows that all fields have them.
-    let (key, weight) = unquote(key).zip(unquote(weight)).unwrap_or((key, weight));
+    if key.starts_with('"')
+        && weight.starts_with('"')
+        && fields
+            .cut_delimited(&format!("{key}\t{weight}"), b'\t')
+            .is_ok()
+        && fields.len() == 2
+    {
+        (key, weight) = (fields.get(0), fields.get(1));
+    }
     match whole_number::parse(weight) {
         Some(weight) => Ok((key, Some(weight))),
         None => Err(format!(
@@ -109,10 +119,6 @@ fn parse_line(line: &str) -> Result<(&str, Option<u64>), String> {
             shorten(weight)
         )),
     }
-}
-
-fn unquote(field: &str) -> Option<&str> {
-    field.strip_prefix('"')?.strip_suffix('"')
 }
 
 fn ends_like_csv(line: &str) -> bool {
@@ -156,6 +162,7 @@ mod tests {
             (&b"a,3\nb;4\n"[..], "each line counts as one key"),
             (b"Title\na\t3\n", "no weight in 1 of 2 lines"),
             (b"a,3\nb\n", "b=1"),
+            (b"\"a \"\"b\"\"\"\t\"3\"\n", "a \"b\"=3"),
             (b"a\r\n\rZo\xeb\n", "line 3: the text is not UTF-8"),
             (b"a\0\n\0", "line 1: a zero byte"),
             (b"a\n\xef\xbb\xbfa\n", "line 2: a byte order mark"),

@@ -1,19 +1,23 @@
-//! Cuts a line of a listing into its fields.
+//! Finds the [`Layout`] of a table, such as the delimiter of a CSV, and cuts a line into its
+//! [`Fields`]. Listings and the requests of `replay` both recognise their header with
+//! [`Fields::readings`].
 
 use std::ops::Range;
 
 use csv_core::{ReadRecordResult, ReaderBuilder};
 
-use crate::listing::columns::is_same_name;
+/// The header must be among this many lines.
+pub const MAX_TITLE_LINES: usize = 100;
 
 /// The characters that can separate fields. The first one wins if several fit equally well.
-pub(super) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(crate) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// The way in which a line is divided into fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Layout {
+pub enum Layout {
     /// A CSV, or a table that an SQL shell has drawn with `|`.
     Delimited {
+        /// The character between the fields.
         delimiter: u8,
         /// Where the header has its delimiters, in characters.
         positions: Vec<usize>,
@@ -22,15 +26,19 @@ pub(super) enum Layout {
     Aligned {
         /// Where the header has its names, in characters.
         names: Vec<Range<usize>>,
+        /// Whether the header has several spaces between two names.
         is_padded: bool,
     },
     /// There is no header, and each value follows a label, as in `Partition: 0`.
-    Labelled { labels: Vec<String> },
+    Labelled {
+        /// The labels of the first row.
+        labels: Vec<String>,
+    },
 }
 
 impl Layout {
-    /// The layouts that a listing with this header can have.
-    pub(super) fn candidates(header: &str) -> impl Iterator<Item = Self> {
+    /// The layouts that a table with this header can have.
+    fn candidates(header: &str) -> impl Iterator<Item = Self> {
         let labels: Vec<_> = labelled_values(header)
             .map(|(label, _)| label.to_owned())
             .collect();
@@ -54,7 +62,7 @@ impl Layout {
     }
 
     /// The delimiter, if the layout has one.
-    pub(super) fn delimiters(&self) -> &[u8] {
+    pub fn delimiters(&self) -> &[u8] {
         match self {
             Self::Delimited { delimiter, .. } => std::slice::from_ref(delimiter),
             Self::Aligned { .. } | Self::Labelled { .. } => &[],
@@ -64,7 +72,7 @@ impl Layout {
 
 /// Why a line has no field for each column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum CutError {
+pub(crate) enum CutError {
     UnclosedQuote,
     /// The line looks like a row, but its values are not below the names of the header.
     Misaligned,
@@ -73,7 +81,7 @@ pub(super) enum CutError {
 }
 
 /// The fields of one line at a time. The buffers are used again for the next line.
-pub(super) struct Fields {
+pub struct Fields {
     text: String,
     ranges: Vec<Range<usize>>,
     /// A parser for each of the [`DELIMITERS`]. Building one takes far longer than parsing a line.
@@ -82,8 +90,8 @@ pub(super) struct Fields {
     ends: Vec<usize>,
 }
 
-impl Fields {
-    pub(super) fn new() -> Self {
+impl Default for Fields {
+    fn default() -> Self {
         Self {
             text: String::new(),
             ranges: Vec::new(),
@@ -92,32 +100,38 @@ impl Fields {
             ends: Vec::new(),
         }
     }
+}
 
-    pub(super) fn len(&self) -> usize {
+impl Fields {
+    pub(crate) fn len(&self) -> usize {
         self.ranges.len()
     }
 
     /// A field without the spaces around it. It is empty if the line has no such field.
-    pub(super) fn get(&self, index: usize) -> &str {
+    pub(crate) fn get(&self, index: usize) -> &str {
         let range = self.ranges.get(index).cloned().unwrap_or_default();
         self.text.get(range).unwrap_or_default().trim()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
         (0..self.len()).map(|index| self.get(index))
     }
 
-    /// The names of the columns, if `header` is the line from which `layout` was made.
-    pub(super) fn names(&mut self, header: &str, layout: &Layout) -> Vec<String> {
-        match layout {
-            Layout::Labelled { labels } => labels.clone(),
-            _ if self.cut(header, layout).is_ok() => self.iter().map(str::to_owned).collect(),
-            _ => Vec::new(),
-        }
+    /// The ways to read a line as the first one of a table: each layout that it can have, with the
+    /// names or values that it then has. Those are missing if a quote is not closed.
+    pub fn readings(&mut self, line: &str) -> impl Iterator<Item = (Layout, Vec<String>)> {
+        Layout::candidates(line).map(move |layout| {
+            let names = match &layout {
+                Layout::Labelled { labels } => labels.clone(),
+                _ if self.cut(line, &layout).is_ok() => self.iter().map(str::to_owned).collect(),
+                _ => Vec::new(),
+            };
+            (layout, names)
+        })
     }
 
     /// Replaces the fields by those of `line`. With a delimiter, there can be any number of them.
-    pub(super) fn cut(&mut self, line: &str, layout: &Layout) -> Result<(), CutError> {
+    pub(crate) fn cut(&mut self, line: &str, layout: &Layout) -> Result<(), CutError> {
         self.text.clear();
         self.ranges.clear();
         match layout {
@@ -140,7 +154,10 @@ impl Fields {
         }
     }
 
-    fn cut_delimited(&mut self, line: &str, delimiter: u8) -> Result<(), CutError> {
+    /// Replaces the fields by those of a line of a CSV.
+    pub(crate) fn cut_delimited(&mut self, line: &str, delimiter: u8) -> Result<(), CutError> {
+        self.text.clear();
+        self.ranges.clear();
         let index = DELIMITERS.iter().position(|known| *known == delimiter);
         let parser = &mut self.parsers[index.unwrap_or_default()];
         if self.unquoted.len() <= line.len() {
@@ -227,6 +244,15 @@ impl Fields {
             }
         }
     }
+}
+
+/// Letter case does not matter in a name, nor whether a space or a dash stands for an underscore.
+pub fn is_same_name(a: &str, b: &str) -> bool {
+    let normal = |byte: u8| match byte {
+        b' ' | b'-' => b'_',
+        _ => byte.to_ascii_lowercase(),
+    };
+    a.len() == b.len() && a.bytes().map(normal).eq(b.bytes().map(normal))
 }
 
 /// Assigns the words of a line to the columns, and returns the bytes of each value. `None` unless

@@ -7,8 +7,8 @@
 //! [`json_lines`] of `decode`, or the [`listing`] of another system. The names that the columns of
 //! a listing can have are in `listing/columns.rs`. [`key_list`] reads the keys of `hot --file`.
 //!
-//! The readers share [`line_reader`], and the parsers of [`dates`], of a point in [`time`] and of a
-//! [`whole_number`].
+//! These readers and `replay` share [`layout`], which finds the delimiter of a table, as well as
+//! [`line_reader`] and the parsers of [`dates`], of a point in [`time`] and of a [`whole_number`].
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -17,6 +17,7 @@ pub mod characters;
 pub mod dates;
 pub mod json_lines;
 pub mod key_list;
+pub mod layout;
 pub mod lease_file;
 pub mod line_reader;
 pub mod listing;

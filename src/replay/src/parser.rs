@@ -3,19 +3,13 @@
 
 use leasehold_exchange::partition_writer::RowError;
 use leasehold_format::model::ids::{ObjectId, shorten};
+use leasehold_input::layout::{Fields, MAX_TITLE_LINES, is_same_name};
 use leasehold_input::whole_number;
 
 use crate::error::InputError;
 use crate::records::{MAX_ROW_BYTES, Record, RecordReader};
 
 const HEADER: [&str; 3] = ["table", "key", "cost"];
-
-/// The first of these bytes below any title separates the fields. No table id or column name has
-/// one.
-const DELIMITERS: &[u8] = b",;\t|";
-
-/// A header is searched in this many lines at the start of a file.
-const MAX_START_LINES: usize = 100;
 
 /// Parses a file that arrives in pieces, which can end anywhere.
 pub(crate) struct RowParser {
@@ -56,10 +50,9 @@ impl RowParser {
             return self.parse_records(input, &mut push);
         }
         self.start.extend_from_slice(input);
-        let title_len = match title_len(&self.start) {
-            Some(length) => length,
-            None if input.is_empty() || self.start.len() > MAX_ROW_BYTES => 0,
-            None => return Ok(()),
+        let is_complete = input.is_empty() || self.start.len() > MAX_ROW_BYTES;
+        let Some((title_len, delimiter)) = find_table(&self.start, is_complete) else {
+            return Ok(());
         };
         let mut start = std::mem::take(&mut self.start);
         // Blank out the title, so that its lines are still counted.
@@ -68,8 +61,6 @@ impl RowParser {
                 *byte = b' ';
             }
         }
-        let delimiter = start.iter().find(|byte| DELIMITERS.contains(byte));
-        let delimiter = delimiter.copied().unwrap_or(b',');
         self.records = Some((RecordReader::new(delimiter), delimiter));
         self.parse_records(&start, &mut push)?;
         if input.is_empty() {
@@ -118,30 +109,42 @@ impl RowParser {
     }
 }
 
-/// The number of bytes above the header, or 0 if there is no header before the first request.
-/// `None` if the start of the file is too short to tell.
-fn title_len(start: &[u8]) -> Option<usize> {
+/// The number of bytes above the header, and the delimiter. The number is 0 if there is no header
+/// before the first request. `None` if the start of the file is too short to tell, unless it
+/// `is_complete`.
+fn find_table(start: &[u8], is_complete: bool) -> Option<(usize, u8)> {
+    let mut fields = Fields::default();
     let mut length = 0;
+    // An error about the first row of a file without a table should still have the right fields.
+    let mut first_delimiter = None;
     for (line, number) in start.split_inclusive(is_line_break).zip(1..) {
-        if !line.last().is_some_and(is_line_break) {
-            break;
+        if !is_complete && !line.last().is_some_and(is_line_break) {
+            return None;
         }
-        let line_text = String::from_utf8_lossy(line);
-        let fields: Vec<_> = line_text
-            .split(|c| u8::try_from(c).is_ok_and(|byte| DELIMITERS.contains(&byte)))
-            .map(|field| field.trim().trim_matches('"'))
-            .collect();
-        let has_column = |name: &&str| fields.iter().any(|field| field.eq_ignore_ascii_case(name));
-        if HEADER.iter().all(has_column) {
-            return Some(length);
-        }
-        let is_request = matches!(fields[..], [table, _, ..] if parse_table(table).is_some());
-        if is_request || number == MAX_START_LINES {
-            return Some(0);
+        // No table id or column name has a quote, and that of a key may be closed on a later line.
+        let text = String::from_utf8_lossy(line).replace(['"', '\r', '\n'], "");
+        for (layout, names) in fields.readings(&text) {
+            let &[delimiter] = layout.delimiters() else {
+                continue;
+            };
+            let has_column = |column: &&str| names.iter().any(|name| is_same_name(name, column));
+            if HEADER.iter().all(has_column) {
+                return Some((length, delimiter));
+            }
+            if names
+                .first()
+                .is_some_and(|table| parse_table(table).is_some())
+            {
+                return Some((0, delimiter));
+            }
+            first_delimiter.get_or_insert(delimiter);
         }
         length += line.len();
+        if number == MAX_TITLE_LINES {
+            return Some((0, first_delimiter.unwrap_or(b',')));
+        }
     }
-    None
+    is_complete.then(|| (0, first_delimiter.unwrap_or(b',')))
 }
 
 const fn is_line_break(byte: &u8) -> bool {
@@ -159,7 +162,7 @@ impl Columns {
     /// The columns that a header names. `None` if the record is not a header.
     fn of_header(record: &Record<'_>) -> Result<Option<Self>, String> {
         let indexes_of = |name: &str| -> Vec<usize> {
-            let is_named = |index: &usize| record.field(*index).trim().eq_ignore_ascii_case(name);
+            let is_named = |index: &usize| is_same_name(record.field(*index).trim(), name);
             (0..record.len()).filter(is_named).collect()
         };
         match HEADER.map(indexes_of).each_ref().map(Vec::as_slice) {
@@ -289,6 +292,7 @@ mod tests {
             ["table/7 é 1", "zone/1 a,\"\nb 0", "table/2  3"]
         );
         assert_eq!(parse(b"1,a,1\r\n\n"), ["table/1 a 1"]);
+        assert_eq!(parse(b"1;a,b,c,d;3"), ["table/1 a,b,c,d 3"]);
         assert!(parse(b"").is_empty());
     }
 
@@ -300,6 +304,7 @@ mod tests {
             "sep=;\ntable;key;cost;\n1;a b;3;\n2;\" c,;\";1200;\n;;;\n",
             "\n1.0\ta b\t3.0\n2\t\" c,;\"\t1.2E+03\n",
             "Requests, by table\n;;\n\"Table\";key;cost\n1;a b;3\n2;\" c,;\";1200\n",
+            "1;a b;3\n2;\" c,;\";1200",
             "```csv\n1,a b,3\n2,\" c,;\",1200\n```\n",
             "Cost|note|key|table\n3||a b|1\n1200|x|\" c,;\"|2\n",
             "table,key,cost\n1,a b,3\nkey,table,cost\n\" c,;\",2,1200\n",

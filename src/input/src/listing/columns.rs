@@ -3,6 +3,8 @@
 use std::str::FromStr;
 
 use leasehold_format::model::ids::shorten;
+
+use crate::layout::is_same_name;
 use thiserror::Error;
 
 /// The fields of the shortest row in a file without a header: table, partition and holder.
@@ -225,15 +227,6 @@ impl ColumnNames {
 /// The runs of letters and digits in a text.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric())
-}
-
-/// Letter case does not matter in a name, nor whether a space or a dash stands for an underscore.
-pub(super) fn is_same_name(a: &str, b: &str) -> bool {
-    let normal = |byte: u8| match byte {
-        b' ' | b'-' => b'_',
-        _ => byte.to_ascii_lowercase(),
-    };
-    a.len() == b.len() && a.bytes().map(normal).eq(b.bytes().map(normal))
 }
 
 /// The index of the field of each [`Column`] that a listing has.

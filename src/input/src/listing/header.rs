@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 
 use leasehold_text::encoding::NotText;
 
-use crate::listing::columns::{Column, ColumnNames, MIN_FIELDS, Positions, is_same_name, words};
+use crate::layout::{DELIMITERS, Fields, Layout, MAX_TITLE_LINES, is_same_name};
+use crate::listing::columns::{Column, ColumnNames, MIN_FIELDS, Positions, words};
 use crate::listing::error::ListingError;
-use crate::listing::layout::{DELIMITERS, Fields, Layout};
 use crate::listing::lines::{Line, Lines, UNCLOSED_QUOTE};
-
-/// The header must be among this many lines.
-const MAX_TITLE_LINES: usize = 100;
 
 /// The most columns of a header. The time for a row grows with their number.
 const MAX_COLUMNS: usize = 1_000;
@@ -113,7 +110,7 @@ impl<'a> HeaderParser<'a> {
             columns,
             required_words: [Column::Partition, Column::Holder]
                 .map(|column| columns.first_words(column)),
-            fields: Fields::new(),
+            fields: Fields::default(),
         }
     }
 
@@ -169,8 +166,7 @@ impl<'a> HeaderParser<'a> {
         if !self.required_words.iter().all(has_any) {
             return Ok(None);
         }
-        for layout in Layout::candidates(&line.text) {
-            let names = self.fields.names(&line.text, &layout);
+        for (layout, names) in self.fields.readings(&line.text) {
             let Some(positions) = self.columns.find(&names).map_err(|why| line.error(why))? else {
                 continue;
             };
@@ -192,10 +188,9 @@ impl<'a> HeaderParser<'a> {
             .iter()
             .enumerate()
             .find(|(_, line)| !is_skipped(line))?;
-        let delimited =
-            Layout::candidates(&line.text).filter(|layout| !layout.delimiters().is_empty());
-        let headers = delimited.filter_map(|layout| {
-            let values = self.fields.names(&line.text, &layout);
+        let readings = self.fields.readings(&line.text);
+        let delimited = readings.filter(|(layout, _)| !layout.delimiters().is_empty());
+        let headers = delimited.filter_map(|(layout, values)| {
             let is_number = |value: &String| value.starts_with(|c: char| c.is_ascii_digit());
             let positions =
                 Positions::in_order(values.len()).filter(|_| values.iter().any(is_number))?;
@@ -220,10 +215,11 @@ impl<'a> HeaderParser<'a> {
             return line.error(NotText::NotUtf8.to_string());
         }
         let lines = lines.iter().filter(|line| !line.is_rule());
-        let attempts =
-            lines.flat_map(|line| Layout::candidates(&line.text).map(move |layout| (line, layout)));
-        let attempts = attempts.map(|(line, layout)| {
-            let names = self.fields.names(&line.text, &layout);
+        let attempts = lines.flat_map(|line| {
+            let readings: Vec<_> = self.fields.readings(&line.text).collect();
+            readings.into_iter().map(move |reading| (line, reading))
+        });
+        let attempts = attempts.map(|(line, (layout, names))| {
             let known = names
                 .iter()
                 .filter(|name| self.columns.is_known(name))

@@ -5,9 +5,9 @@ use std::io::BufRead;
 
 use memchr::memchr_iter;
 
+use crate::layout::DELIMITERS;
 use crate::line_reader::{LineError, LineReader, MAX_LINE_BYTES};
 use crate::listing::error::ListingError;
-use crate::listing::layout::DELIMITERS;
 
 pub(super) const UNCLOSED_QUOTE: &str = "a quote is not closed on this line: close it or remove it";
 

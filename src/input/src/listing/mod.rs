@@ -1,13 +1,13 @@
 //! Reads a *listing*: the leases of another system, as a CSV or as that system's tools print them.
 //!
-//! No system has a parser of its own. `columns.rs` has the names that they use, `layout.rs` the
-//! three ways to cut a line into fields, and `scan.rs` the rules for lines that are no leases. This
-//! module fills in what a lease needs but a listing lacks, such as node ids and times.
+//! No system has a parser of its own. `columns.rs` has the names that they use,
+//! [`layout`](crate::layout) the three ways to cut a line into fields, and `scan.rs` the rules for
+//! lines that are no leases. This module fills in what a lease needs but a listing lacks, such as
+//! node ids and times.
 
 mod columns;
 mod error;
 mod header;
-mod layout;
 mod lines;
 mod row;
 mod rows;

@@ -5,10 +5,10 @@ use std::io::BufRead;
 use leasehold_format::model::ids::shorten;
 use leasehold_text::numbers::{count, counted};
 
+use crate::layout::{CutError, Fields};
 use crate::listing::columns::{Column, ColumnNames};
 use crate::listing::error::ListingError;
 use crate::listing::header::{Header, HeaderParser};
-use crate::listing::layout::{CutError, Fields};
 use crate::listing::lines::{Line, Lines, UNCLOSED_QUOTE, could_be_row};
 use crate::listing::row::is_null;
 use crate::listing::rows::{Rows, Values};
@@ -81,7 +81,7 @@ impl<'a> Scanner<'a> {
         let (header, titles) = parser.read_first(&mut lines)?;
         let mut scanner = Self {
             parser,
-            fields: Fields::new(),
+            fields: Fields::default(),
             rows: Rows::new(header.calls(Column::Partition, &CLUSTER_WIDE_IDS)),
             first_header: header.clone(),
             header,

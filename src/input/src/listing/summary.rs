@@ -8,7 +8,8 @@ use leasehold_format::model::time::as_millis;
 use leasehold_text::numbers::counted;
 use serde::Serialize;
 
-use crate::listing::columns::{Column, is_same_name};
+use crate::layout::is_same_name;
+use crate::listing::columns::Column;
 
 /// The numbers of lines that are no leases. Empty lines and the first header are not counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
