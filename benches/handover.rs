@@ -3,6 +3,7 @@
 //!
 //! ```sh
 //! cargo bench --features etcd --bench handover      # needs etcd; about eight minutes
+//! cargo test --features etcd --bench handover       # one trial of each case
 //! ```
 //!
 //! Both systems run as processes and use the same etcd server, tuned for a fast failover. Times are
@@ -15,7 +16,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
-#[allow(dead_code, reason = "there is no short run")]
 mod support;
 
 use std::collections::BTreeSet;
@@ -84,6 +84,8 @@ fn compare_systems() {
         ),
     );
     sleep(Duration::from_secs(2));
+    let options = Options::from_args();
+    let trials = if options.test { 1 } else { TRIALS };
     let mut random = SplitMix64::new(1);
     let (mut rows, mut results) = (Vec::new(), Vec::new());
     for (end, title, timings) in [
@@ -96,7 +98,7 @@ fn compare_systems() {
         ),
     ] {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        for trial in 0..TRIALS {
+        for trial in 0..trials {
             let prefix = format!("{}-{trial}", rows.len());
             // The end comes at any moment between two renewals.
             let mut delay = || Duration::from_millis(1_000 + random.below(2_500));
@@ -110,14 +112,14 @@ fn compare_systems() {
             (format!("{title}: etcd, TTL of {ETCD_TTL}s"), theirs),
         ] {
             let median = median(&mut times);
-            let figures = [times[0], median, times[TRIALS - 1]].map(|millis| number(millis, 0));
+            let figures = [times[0], median, times[trials - 1]].map(|millis| number(millis, 0));
             results.push(json!({"name": name, "not_served_ms": times}));
             rows.push([&[name], &figures[..], &[number(median / etcd_median, 2)]].concat());
         }
     }
-    let title = format!("not served, {TRIALS} trials");
+    let title = format!("not served, {trials} trials");
     let header = [&*title, "min ms", "median ms", "max ms", "median / etcd"];
-    Options::from_args().print(&header, rows.into_iter(), &results.into());
+    options.print(&header, rows.into_iter(), &results.into());
 }
 
 fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: Duration) -> f64 {

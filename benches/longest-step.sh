@@ -3,6 +3,7 @@
 # have 625,000 partitions on sled. The script sends the driver 50 commands a second which only the event loop can refuse, and
 # prints the longest time until an answer. Steps that follow each other without a pause can count as one.
 # Needs curl 7.84 or later. TABLES sets the number of tables, PORT the driver's port, LEASEHOLD the program.
+# With WATCH, each case is watched for only that many seconds, which shows that the script works.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 leasehold=${LEASEHOLD:-$(cargo build --release >&2 && echo target/release/leasehold)}
@@ -37,7 +38,7 @@ measure() {
     wait_until_served
     # The cluster has no zones, so the driver refuses to release these leases.
     admin_curl -s --rate 50/s -X POST -o /dev/null -w '%{time_total}\n' \
-        "$url/v1/leases/zone/[1-$((50 * $2))]/0/stop" >"$place/times" &
+        "$url/v1/leases/zone/[1-$((50 * ${WATCH:-$2}))]/0/stop" >"$place/times" &
     local sender=$!
     "${@:3}"
     wait "$sender" 2>/dev/null
