@@ -14,9 +14,9 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, key_named, load_scenario, scenario_of_entries};
 use leasehold_stores::backup::BackupReader;
 
+use crate::args::input_file::warn_of_doubt;
 use crate::args::source::{Source, connect_or_open};
 use crate::args::tls::TlsFileArgs;
-use crate::commands::records::warn_of_doubt;
 use crate::output::basis::Basis;
 use crate::output::{CommandError, Context, warn};
 

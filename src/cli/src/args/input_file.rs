@@ -150,6 +150,13 @@ pub(crate) fn check_doubt(
     Ok(())
 }
 
+/// Warns if the leases that a command shows come from an imported batch that leaves a doubt.
+pub(crate) fn warn_of_doubt(doubt: Option<&str>) {
+    if let Some(doubt) = doubt {
+        warn(format_args!("the imported leases can be wrong: {doubt}"));
+    }
+}
+
 /// An encoded lease batch, with or without the header of a stored record.
 pub(crate) struct Payload {
     name: String,
@@ -161,11 +168,6 @@ pub(crate) struct Payload {
 }
 
 impl Payload {
-    /// Reads an input. Without `format`, the format is detected.
-    pub(crate) fn read(input: &Input, format: Option<Format>) -> Result<Self, CommandError> {
-        Self::new(input.name(), input.read()?, format)
-    }
-
     /// `name` is used in messages. Without `format`, the format is detected.
     pub(crate) fn new(
         name: String,

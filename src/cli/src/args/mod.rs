@@ -16,6 +16,7 @@ pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod source;
 pub(crate) mod store;
+pub(crate) mod stored_record;
 pub(crate) mod tls;
 pub(crate) mod usage;
 pub(crate) mod user_settings;

@@ -14,8 +14,8 @@ use leasehold_format::model::ids::GroupId;
 use serde_json::{Value, json};
 
 use crate::args::input_file::{Input, Payload, refuse_directory};
+use crate::args::stored_record::read_last_record;
 use crate::args::{name_parser, parse_revision};
-use crate::commands::records::read_last_record;
 use crate::output::{
     CommandError, Context, Table, count, counted, decimal, print, print_json, print_with, table,
     utc,

@@ -6,8 +6,9 @@
 pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod compare;
-pub(crate) mod convert;
+pub(crate) mod decode;
 pub(crate) mod driver;
+pub(crate) mod encode;
 pub(crate) mod generation;
 pub(crate) mod hot;
 pub(crate) mod import;
@@ -18,7 +19,6 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod outages;
 pub(crate) mod plan;
-pub(crate) mod records;
 pub(crate) mod replay;
 pub(crate) mod restore;
 pub(crate) mod run;

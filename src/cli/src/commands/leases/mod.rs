@@ -22,11 +22,10 @@ use leasehold_metadata::reports::lease_entries;
 use leasehold_metadata::reports::sizes::SizeRequest;
 use serde::Deserialize;
 
-use crate::args::input_file::read_line;
+use crate::args::input_file::{read_line, warn_of_doubt};
 use crate::args::parse_revision;
 use crate::args::source::{Source, SourceArgs};
 use crate::commands::leases::text::{describe_change, print_list, print_one};
-use crate::commands::records::warn_of_doubt;
 use crate::output::live::exit_on_signal;
 use crate::output::{
     CommandError, count, counted, print_message, print_with, utc, warn, write_json,

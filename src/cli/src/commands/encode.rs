@@ -1,5 +1,4 @@
-//! `leasehold decode` and `leasehold encode`, which convert between an encoded batch and one JSON
-//! object per lease.
+//! `leasehold encode`: writes a file of leases as a batch in one of the formats.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -7,65 +6,14 @@ use std::path::PathBuf;
 use clap::Args;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_input::json_lines;
 use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_metadata::records::capacity::check_name_bytes;
 
 use crate::args::files::NamedFiles;
-use crate::args::input_file::{Input, Payload, refuse_directory};
+use crate::args::input_file::{Input, Payload};
 use crate::args::lease_file::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
-use crate::args::{name_parser, parse_revision};
-use crate::commands::records::print_leases;
+use crate::args::name_parser;
 use crate::output::{CommandError, Context, file, print_message, print_with, wrapped_text};
-
-/// Print the leases of a stored batch, one JSON object per line
-///
-/// The command reads a batch in any format, with or without the header that leasehold stores before
-/// it. With --data, it reads the leases of a data directory, on which an instance may be running.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  leasehold decode batch.bin | jq .holder_name | sort | uniq -c
-  leasehold decode --data mine | leasehold encode --format columnar -o batch.bin")]
-pub(crate) struct Decode {
-    /// File with the stored batch. `-` is standard input
-    #[arg(default_value = "-")]
-    file: PathBuf,
-    /// Format of the batch [default: detected]
-    #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
-    format: Option<Format>,
-    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
-    /// The leases can then be wrong
-    #[arg(long, conflicts_with = "strict")]
-    lenient: bool,
-    /// Refuse such a batch even if it was imported into the directory of --data, which otherwise
-    /// gives a warning
-    #[arg(long)]
-    strict: bool,
-    /// Read the leases from this data directory instead of a file
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "format"])]
-    data: Option<PathBuf>,
-    /// Revision of the data directory to read [default: the newest]
-    #[arg(long, value_name = "R", value_parser = parse_revision, conflicts_with_all = ["file", "format"])]
-    revision: Option<u64>,
-}
-
-impl Decode {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        let batch = match (&self.data, self.revision) {
-            (Some(data), revision) => return print_leases(data, revision, self.strict),
-            (None, Some(_)) => {
-                let message = "--revision requires a data directory: set it with --data";
-                return Err(CommandError::Usage(message.to_owned()));
-            }
-            (None, None) => {
-                refuse_directory(&self.file)?;
-                let payload = Payload::read(&Input::new(self.file), self.format)?;
-                payload.decode(self.lenient)?.batch
-            }
-        };
-        print_with(|out| json_lines::write(out, &batch))
-    }
-}
 
 /// Write a batch from a file of leases
 ///

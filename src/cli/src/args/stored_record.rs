@@ -1,21 +1,18 @@
-//! Reads what `decode` and `inspect` show of a data directory, either from its store or from the
-//! instance that runs on it. A *record* in this file is the value that the driver stores at a
-//! renewal: a snapshot or a delta.
+//! Reads the record that `--data` and `--revision` select, either from the store of the directory
+//! or from the instance that runs on it. A *record* in this file is the value that the driver
+//! stores at a renewal: a snapshot or a delta.
 
-use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 
 use leasehold_daemon::api_client::Client;
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
 use leasehold_format::codec::is_delta;
 use leasehold_format::codec::record::decode_record;
-use leasehold_input::json_lines;
 use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
 
-use crate::args::input_file::read_line;
 use crate::args::source::{Source, open_data, read_error};
-use crate::output::{CommandError, Context, print_with, warn};
+use crate::output::{CommandError, Context};
 
 /// The last snapshot or delta that was stored at or before a given revision.
 pub(crate) struct StoredRecord {
@@ -46,53 +43,8 @@ pub(crate) fn read_last_record(
     })
 }
 
-/// Prints the leases of a data directory or of the instance that runs on it, at the newest or the
-/// given revision: one JSON object per line. With `is_strict`, a doubt about them is an error.
-pub(crate) fn print_leases(
-    data: &Path,
-    revision: Option<Revision>,
-    is_strict: bool,
-) -> Result<(), CommandError> {
-    let check_doubt = |doubt: Option<String>| match doubt {
-        Some(doubt) if is_strict => Err(CommandError::with_context(data.display(), doubt)),
-        doubt => {
-            warn_of_doubt(doubt.as_deref());
-            Ok(())
-        }
-    };
-    let client = match open_data(data)? {
-        Source::Instance(client) => client,
-        Source::Store(store) => {
-            let state = records::read(&*store, revision).map_err(read_error)?;
-            let state = state.ok_or_else(|| no_batch_error(data, revision))?;
-            check_doubt(state.doubt.as_ref().map(ToString::to_string))?;
-            return print_with(|out| json_lines::write(out, state.delta_log.batch()));
-        }
-    };
-    let response = client.request(hyper::Method::GET, &batch_path(revision))?;
-    check_doubt(response.header("leasehold-doubt").map(str::to_owned))?;
-    let mut lines = BufReader::new(response);
-    loop {
-        let mut part = lines.fill_buf().context(client.url())?.to_vec();
-        if part.is_empty() {
-            return Ok(());
-        }
-        lines.consume(part.len());
-        // Extend the part to the end of its line. Output to a terminal is escaped, which only works
-        // on whole UTF-8 characters.
-        read_line(&mut lines, &mut part).context(client.url())?;
-        print_with(|out| out.write_all(&part))?;
-    }
-}
-
-/// Warns if the leases that a command shows come from an imported batch that leaves a doubt.
-pub(crate) fn warn_of_doubt(doubt: Option<&str>) {
-    if let Some(doubt) = doubt {
-        warn(format_args!("the imported leases can be wrong: {doubt}"));
-    }
-}
-
-fn no_batch_error(data: &Path, revision: Option<Revision>) -> CommandError {
+/// The error for a data directory that has no batch at this revision.
+pub(crate) fn no_batch_error(data: &Path, revision: Option<Revision>) -> CommandError {
     let data = data.display();
     CommandError::Failed(match revision {
         None => format!("no batch is stored in {data}"),
@@ -100,7 +52,8 @@ fn no_batch_error(data: &Path, revision: Option<Revision>) -> CommandError {
     })
 }
 
-fn batch_path(revision: Option<Revision>) -> String {
+/// The path at which an instance serves the batch of this revision, or the newest one.
+pub(crate) fn batch_path(revision: Option<Revision>) -> String {
     let revision = revision.map_or("latest".to_owned(), |revision| revision.to_string());
     format!("/v1/batches/{revision}")
 }
