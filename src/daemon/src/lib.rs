@@ -22,6 +22,7 @@
 //!
 //! [`restore`] has the steps of `leasehold restore`. Like an import, it builds its store in a new
 //! [`data_directory`], and lists that among the [`temporaries`] that a signal removes.
+//! [`store_bench`] measures what renewals cost in a store, for `leasehold store-bench`.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -56,6 +57,7 @@ pub mod server;
 pub mod settings;
 pub mod state_machine;
 pub mod status;
+pub mod store_bench;
 pub mod store_client;
 pub mod temporaries;
 mod timeline;

@@ -1,23 +1,18 @@
 //! `leasehold store-bench`: measures the cost of storing lease renewals in sled or etcd.
 //!
-//! It writes renewals to a real store, for each number of leases and each format, and times them.
+//! `daemon/store_bench.rs` times the renewals, once for each number of leases and each format.
 //! `plan` and `check` can read the JSON report as their `--store-latency`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_daemon::clock::Speed;
 use leasehold_daemon::data_directory::check_outside_store;
-use leasehold_daemon::recovery::{self, StoreKind};
-use leasehold_embed::clock::monotonic as now;
-use leasehold_format::model::time::{DurationExt, as_micros};
+use leasehold_daemon::store_bench::{self, BenchError, Cost, Target, WriteLatency};
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
-use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
-use leasehold_stores::etcd_options::EtcdOptions;
-use leasehold_stores::temporary::TemporaryDirectory;
 use leasehold_text::duration;
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
@@ -25,21 +20,10 @@ use serde_json::{Value, json};
 
 use crate::args::store::BenchTarget;
 use crate::output::{
-    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, live, paragraph, print,
+    CommandError, StatusLineGuard, Table, count, counted, decimal, live, paragraph, print,
     print_json, print_message, short_duration, warn,
 };
 use crate::signals::{EndSignal, Signals};
-
-/// A measurement may end before its minimum time once it has written this many bytes, because a
-/// store keeps all written data until its history is compacted.
-const MAX_WRITTEN_BYTES: u64 = 8 << 20;
-
-/// All keys on etcd begin with the user's prefix and then this name. The cleanup removes only such
-/// keys, in case another program has started to use the user's prefix.
-const BENCH_PREFIX: &str = "store-bench";
-
-/// How many keys the cleanup deletes in one transaction. etcd allows 128 operations by default.
-const MAX_DELETES_PER_TRANSACTION: usize = 64;
 
 /// Measure the cost of lease renewals on your disk or etcd
 ///
@@ -93,9 +77,13 @@ pub(crate) struct StoreBench {
 
 impl StoreBench {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let etcd = match (self.target.etcd_options()?, &self.dir) {
-            (None, _) => None,
-            (Some(options), None) => Some(open_unused_prefix(options)?),
+        let target = match (self.target.etcd_options()?, self.dir) {
+            (None, directory) => {
+                let directory = directory.unwrap_or_else(|| ".".into());
+                check_outside_store(&directory)?;
+                Target::Sled(directory)
+            }
+            (Some(options), None) => Target::open_etcd(options)?,
             (Some(_), Some(_)) => {
                 let why = "--dir requires --store sled";
                 return Err(CommandError::Usage(why.to_owned()));
@@ -104,6 +92,12 @@ impl StoreBench {
         let stop = Arc::new(OnceLock::new());
         let (runtime, signals) = live::start_runtime(1)?;
         runtime.spawn(stop_on_signal(signals, stop.clone()));
+        let bench = store_bench::StoreBench {
+            target,
+            min_renewals: self.renewals,
+            min_time: self.time,
+            is_stopped: &|| stop.get().is_some(),
+        };
         let progress = live::progress_bar("{wide_msg}");
         let _status_line = StatusLineGuard::new(&progress);
         let mut rows = Vec::new();
@@ -117,16 +111,19 @@ impl StoreBench {
                     progress.set_message(subject);
                 }
                 let is_default = renewals.is_default();
-                let cost = match &etcd {
-                    Some(etcd) => self.measure_on_etcd(etcd, renewals, &stop),
-                    None => self.measure_on_sled(renewals, &stop)?,
-                };
+                let cost = bench.measure(renewals);
+                if let Err(BenchError::Cleanup { prefix, .. }) = &cost {
+                    warn(format_args!(
+                        "can't remove all written keys: use `etcdctl del --prefix {prefix}/`"
+                    ));
+                }
                 if let Some(signal) = stop.get() {
                     return Err(CommandError::Stopped(*signal));
                 }
-                if let Err(RenewalError::Failed(why)) = cost {
-                    return Err(CommandError::Failed(why));
-                }
+                let cost = match cost {
+                    Err(BenchError::Renewal(RenewalError::Refused(why))) => Err(why),
+                    cost => Ok(cost?),
+                };
                 rows.push(Row {
                     leases,
                     id,
@@ -143,66 +140,11 @@ impl StoreBench {
             print(&to_text(&rows, self.wide))
         }
     }
+}
 
-    fn measure_on_sled(
-        &self,
-        renewals: QuietRenewals,
-        stop: &OnceLock<EndSignal>,
-    ) -> Result<Result<Cost, RenewalError>, CommandError> {
-        let parent = self.dir.as_deref().unwrap_or(Path::new("."));
-        check_outside_store(parent)?;
-        let directory = TemporaryDirectory::create_in(parent, "leasehold-bench-");
-        let directory = directory.map_err(|error| {
-            let parent = parent.display();
-            let why = error.kind();
-            CommandError::Failed(format!(
-                "can't create a directory in {parent} ({why}): choose another one with --dir"
-            ))
-        })?;
-        let store = open(&StoreKind::Sled(directory.path().join("store")))?;
-        Ok(self.measure(&*store, renewals, Duration::from_millis(250), stop))
-    }
-
-    fn measure_on_etcd(
-        &self,
-        etcd: &EtcdTarget,
-        renewals: QuietRenewals,
-        stop: &OnceLock<EndSignal>,
-    ) -> Result<Cost, RenewalError> {
-        let cost = self.measure(&*etcd.store, renewals, Duration::from_secs(1), stop);
-        // Remove the written keys, even if the measurement has failed or was interrupted.
-        let Err(error) = delete_all(&*etcd.store) else {
-            return cost;
-        };
-        let prefix = &etcd.prefix;
-        warn(format_args!(
-            "can't remove all written keys: use `etcdctl del --prefix {prefix}/`"
-        ));
-        Err(RenewalError::Failed(error.to_string()))
-    }
-
-    /// Writes renewals to the store and times each of them. It checks `stop` only between writes,
-    /// so that no write is in flight when the caller removes the data.
-    fn measure(
-        &self,
-        store: &dyn Metastorage,
-        mut renewals: QuietRenewals,
-        default_time: Duration,
-        stop: &OnceLock<EndSignal>,
-    ) -> Result<Cost, RenewalError> {
-        renewals.write_first(store)?;
-        let (mut times, mut bytes, begin) = (Vec::new(), 0, now());
-        let min_time = self.time.unwrap_or(default_time);
-        while stop.get().is_none()
-            && (times.len() < self.renewals as usize
-                || (begin.elapsed() < min_time && bytes < MAX_WRITTEN_BYTES))
-        {
-            let start = now();
-            bytes += renewals.write_renewal(store)?;
-            times.push(start.elapsed());
-        }
-        renewals.read_back(store)?;
-        Ok(Cost::new(times, bytes))
+impl From<BenchError> for CommandError {
+    fn from(error: BenchError) -> Self {
+        Self::Failed(error.to_string())
     }
 }
 
@@ -216,48 +158,6 @@ async fn stop_on_signal(mut signals: Signals, stop: Arc<OnceLock<EndSignal>>) {
     signal.exit()
 }
 
-fn open(kind: &StoreKind) -> Result<Arc<dyn Metastorage>, CommandError> {
-    Ok(recovery::open(kind, Speed::Times(1.0))?.store)
-}
-
-/// The part of an etcd that the command writes to.
-struct EtcdTarget {
-    store: Arc<dyn Metastorage>,
-    prefix: String,
-}
-
-fn open_unused_prefix(mut options: EtcdOptions) -> Result<EtcdTarget, CommandError> {
-    let given = options.address.prefix.clone();
-    let prefix = format!("{given}/{BENCH_PREFIX}");
-    let first_key = Range {
-        limit: Some(1),
-        ..Range::default()
-    };
-    let found = open(&StoreKind::Etcd(Box::new(options.clone())))?.range(&first_key);
-    if !found.context("can't read the prefix")?.is_empty() {
-        return Err(CommandError::Failed(format!(
-            "the prefix {given}/ is in use: choose another one, as in --store \
-             etcd://HOST:PORT/PREFIX. If an earlier store-bench was killed, remove its keys with \
-             `etcdctl del --prefix {prefix}/`"
-        )));
-    }
-    options.address.prefix.clone_from(&prefix);
-    let store = open(&StoreKind::Etcd(Box::new(options)))?;
-    Ok(EtcdTarget { store, prefix })
-}
-
-fn delete_all(store: &dyn Metastorage) -> Result<(), StoreError> {
-    let entries = store.range(&Range::default())?;
-    for entries in entries.chunks(MAX_DELETES_PER_TRANSACTION) {
-        let deletes = entries.iter().map(|entry| Op::Delete(entry.key.clone()));
-        store.invoke(Transaction {
-            success: deletes.collect(),
-            ..Transaction::default()
-        })?;
-    }
-    Ok(())
-}
-
 /// The result for one number of leases, format and layout.
 struct Row {
     leases: u32,
@@ -265,53 +165,7 @@ struct Row {
     name: String,
     is_default: bool,
     /// The measured cost, or the reason why the store refused the batch.
-    cost: Result<Cost, RenewalError>,
-}
-
-struct Cost {
-    renewals: u64,
-    /// The mean number of bytes that one renewal stored.
-    stored_bytes: u64,
-    latency: WriteLatency,
-    /// Whether the mean time is less than the renewal interval.
-    keeps_up: bool,
-}
-
-/// Durations of renewals.
-#[derive(Serialize)]
-struct WriteLatency {
-    #[serde(with = "as_micros")]
-    p50: Duration,
-    /// `None` if there were too few renewals.
-    #[serde(with = "as_micros")]
-    p99: Option<Duration>,
-    #[serde(with = "as_micros")]
-    max: Duration,
-}
-
-impl Cost {
-    /// `times` has the duration of each renewal, and `bytes` is the number of bytes that all of
-    /// them stored together.
-    fn new(mut times: Vec<Duration>, bytes: u64) -> Self {
-        times.sort_unstable();
-        let percentile = |percent: usize| {
-            let rank = (percent * times.len()).div_ceil(100);
-            let time = times.get(rank.saturating_sub(1));
-            time.copied().unwrap_or_default()
-        };
-        let renewals = times.len() as u64;
-        let total: Duration = times.iter().sum();
-        Self {
-            renewals,
-            stored_bytes: bytes / renewals.max(1),
-            latency: WriteLatency {
-                p50: percentile(50),
-                p99: (times.len() >= MIN_SAMPLES_FOR_P99).then(|| percentile(99)),
-                max: percentile(100),
-            },
-            keeps_up: total < Duration::from_millis(RENEWAL_INTERVAL_MS).times(renewals),
-        }
-    }
+    cost: Result<Cost, String>,
 }
 
 fn millis(time: Duration) -> f64 {
@@ -429,12 +283,6 @@ mod tests {
         let rows = [row(9, true, 1), row(9, false, 2), row(5, true, 3)];
         let expected = json!({"p50": 100_000, "p99": 198_000, "max": 200_000});
         assert_eq!(to_json(&rows)["write_latency_us"], expected);
-    }
-
-    #[test]
-    fn slow_mean_does_not_keep_up() {
-        let cost = |seconds: [u64; 3]| Cost::new(seconds.map(Duration::from_secs).into(), 0);
-        assert!(cost([1, 1, 5]).keeps_up && !cost([1, 1, 6]).keeps_up);
     }
 
     #[test]
