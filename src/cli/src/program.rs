@@ -28,7 +28,7 @@ use crate::commands::encode::Encode;
 use crate::commands::hot::Hot;
 use crate::commands::import::Import;
 use crate::commands::init::Init;
-use crate::commands::inspect::Inspect;
+use crate::commands::inspect::args::Inspect;
 use crate::commands::leases::Leases;
 use crate::commands::node::NodeArgs;
 use crate::commands::nodes::Nodes;

@@ -16,7 +16,6 @@ use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_ba
 use leasehold_text::duration;
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::args::store::BenchTarget;
 use crate::output::{
@@ -135,7 +134,7 @@ impl StoreBench {
         }
         progress.finish_and_clear();
         if self.json {
-            print_json(&to_json(&rows))
+            print_json(&Report::of(&rows))
         } else {
             print(&to_text(&rows, self.wide))
         }
@@ -172,32 +171,76 @@ fn millis(time: Duration) -> f64 {
     time.micros() as f64 / 1e3
 }
 
-fn to_json(rows: &[Row]) -> Value {
-    let way = |row: &Row| match &row.cost {
-        Err(why) => json!({"way": row.id, "unfit": why.to_string()}),
-        Ok(cost) => json!({
-            "way": row.id,
-            "renewals": cost.renewals,
-            "keeps_up": cost.keeps_up,
-            "renewal": {
-                "stored_bytes": cost.stored_bytes,
-                "median_ms": millis(cost.latency.p50),
-                "p99_ms": cost.latency.p99.map(millis),
-                "max_ms": millis(cost.latency.max),
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    interval_ms: u64,
+    runs: Vec<Run<'a>>,
+    /// The latency of the default layout with the most leases.
+    write_latency_us: Option<&'a WriteLatency>,
+}
+
+/// The rows for one number of leases.
+#[derive(Serialize)]
+struct Run<'a> {
+    leases: u32,
+    ways: Vec<Way<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Way<'a> {
+    Refused {
+        way: &'a str,
+        unfit: &'a str,
+    },
+    Measured {
+        way: &'a str,
+        renewals: u64,
+        keeps_up: bool,
+        renewal: Renewal,
+    },
+}
+
+#[derive(Serialize)]
+struct Renewal {
+    stored_bytes: u64,
+    median_ms: f64,
+    p99_ms: Option<f64>,
+    max_ms: f64,
+}
+
+impl<'a> Report<'a> {
+    fn of(rows: &'a [Row]) -> Self {
+        let way = |row: &'a Row| match &row.cost {
+            Err(unfit) => Way::Refused {
+                way: &row.id,
+                unfit,
             },
-        }),
-    };
-    let runs = rows.chunk_by(|a, b| a.leases == b.leases).map(|run| {
-        let ways: Vec<_> = run.iter().map(way).collect();
-        json!({"leases": run.first().map(|row| row.leases), "ways": ways})
-    });
-    let defaults = rows.iter().filter(|row| row.is_default);
-    let largest = defaults.max_by_key(|row| row.leases);
-    json!({
-        "interval_ms": RENEWAL_INTERVAL_MS,
-        "runs": runs.collect::<Vec<_>>(),
-        "write_latency_us": largest.and_then(|row| Some(&row.cost.as_ref().ok()?.latency)),
-    })
+            Ok(cost) => Way::Measured {
+                way: &row.id,
+                renewals: cost.renewals,
+                keeps_up: cost.keeps_up,
+                renewal: Renewal {
+                    stored_bytes: cost.stored_bytes,
+                    median_ms: millis(cost.latency.p50),
+                    p99_ms: cost.latency.p99.map(millis),
+                    max_ms: millis(cost.latency.max),
+                },
+            },
+        };
+        let runs = rows.chunk_by(|a, b| a.leases == b.leases).map(|run| Run {
+            leases: run[0].leases,
+            ways: run.iter().map(way).collect(),
+        });
+        let defaults = rows.iter().filter(|row| row.is_default);
+        let largest = defaults.max_by_key(|row| row.leases);
+        Self {
+            interval_ms: RENEWAL_INTERVAL_MS,
+            runs: runs.collect(),
+            write_latency_us: largest.and_then(|row| Some(&row.cost.as_ref().ok()?.latency)),
+        }
+    }
 }
 
 fn to_text(rows: &[Row], wide: bool) -> String {
@@ -264,6 +307,8 @@ fn describe_problems(rows: &[Row]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::output::assert_fits_80_columns;
 
@@ -282,7 +327,7 @@ mod tests {
     fn write_latency_is_that_of_the_default_layout_with_most_leases() {
         let rows = [row(9, true, 1), row(9, false, 2), row(5, true, 3)];
         let expected = json!({"p50": 100_000, "p99": 198_000, "max": 200_000});
-        assert_eq!(to_json(&rows)["write_latency_us"], expected);
+        assert_eq!(json!(Report::of(&rows))["write_latency_us"], expected);
     }
 
     #[test]
@@ -291,7 +336,7 @@ mod tests {
         assert!(to_text(&rows, false).contains("p99"));
         rows[0].cost = Ok(Cost::new(vec![Duration::from_millis(1); 99], 0));
         assert!(!to_text(&rows, false).contains("p99"));
-        assert!(to_json(&rows)["runs"][0]["ways"][0]["renewal"]["p99_ms"].is_null());
+        assert!(json!(Report::of(&rows))["runs"][0]["ways"][0]["renewal"]["p99_ms"].is_null());
     }
 
     #[test]
