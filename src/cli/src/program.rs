@@ -21,7 +21,8 @@ use crate::args::user_settings::{UserSettings, flag_names};
 use crate::args::{self, usage};
 use crate::commands::backup::Backup;
 use crate::commands::check::args::Check;
-use crate::commands::compare::{self, Compare};
+use crate::commands::compare;
+use crate::commands::compare::args::Compare;
 use crate::commands::decode::Decode;
 use crate::commands::driver::DriverArgs;
 use crate::commands::encode::Encode;
@@ -224,7 +225,7 @@ fn hide_caught_panics_of_sled() {
 /// It is public for the test that keeps a snapshot of all flags.
 pub fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
-        let command = compare::describe_settings(args::settings::add_flags(command));
+        let command = compare::args::describe_settings(args::settings::add_flags(command));
         let command = help::shorten(help::hide_unusable(command));
         args::environment::add_variables(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();

@@ -5,13 +5,15 @@
 
 use std::time::Duration;
 
-use leasehold_format::model::time::DurationExt;
+use leasehold_format::model::time::{DurationExt, as_millis};
 use leasehold_text::numbers::{count, counted};
 use leasehold_text::time::short_duration;
+use serde::Serialize;
 
 /// One value from the list that a flag of `compare` has. The command measures one batch for each
 /// value.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Point {
     /// The number of leases.
     Leases(u32),
@@ -20,6 +22,7 @@ pub enum Point {
     /// The partitions of each table.
     Partitions(u32),
     /// The age of the oldest leases.
+    #[serde(rename = "age_ms", with = "as_millis")]
     Age(Duration),
 }
 
@@ -34,7 +37,13 @@ impl Point {
         }
     }
 
-    /// The name of the value in CSV and JSON.
+    /// This point, if a report needs an extra column or field for it. Every report has the number
+    /// of leases already.
+    pub fn unless_leases(self) -> Option<Self> {
+        Some(self).filter(|point| !matches!(point, Self::Leases(_)))
+    }
+
+    /// The name of the value in CSV, which is also its name in JSON.
     pub const fn field(self) -> &'static str {
         match self {
             Self::Age(_) => "age_ms",

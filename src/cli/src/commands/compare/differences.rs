@@ -5,7 +5,6 @@ use leasehold_compare::baseline::differences::Differences;
 use leasehold_compare::baseline::saved::Baseline;
 use leasehold_metadata::reports::gate::Verdict;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
 use crate::output::page;
 use crate::output::{Table, count, counted, escape_control, paragraph, rounded_micros};
@@ -104,38 +103,6 @@ pub(super) fn html(differences: &Differences) -> Markup {
             }
         }
     }
-}
-
-/// The value of the field `baseline`.
-pub(super) fn json(differences: &Differences) -> Value {
-    let mut rows = Vec::new();
-    for batch in &differences.batches {
-        for row in &batch.rows {
-            let mut json = json!({
-                "leases": batch.leases,
-                "format": row.format,
-                "figure": row.figure,
-                "baseline": row.baseline,
-                "value": row.value,
-                "change_percent": row.percent(row.value - row.baseline),
-                "noise_percent": row.percent(row.noise),
-                "is_real": row.is_real(),
-                "exceeds_threshold": differences.exceeds_limit(row),
-            });
-            if let Some(point) = batch.point {
-                json[point.field()] = json!(point.number());
-            }
-            rows.push(json);
-        }
-    }
-    let Baseline {
-        file,
-        version,
-        date,
-        processor,
-        ..
-    } = &differences.baseline;
-    json!({"file": file, "version": version, "date": date, "processor": processor, "differences": rows})
 }
 
 /// A column of the table, in the terminal and on the page.

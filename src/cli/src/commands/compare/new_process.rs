@@ -10,7 +10,6 @@ use leasehold_compare::baseline::entry::Entry;
 use leasehold_compare::baseline::job::Job;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
-use serde_json::json;
 
 use crate::output::{CommandError, Context, print_json, print_message};
 
@@ -55,7 +54,7 @@ fn spawn_and_wait(job: Job, batch: &LeaseBatch) -> Result<Vec<Entry>, Box<dyn Er
 pub(crate) fn run_job_if_given() -> Option<Result<(), CommandError>> {
     let job = env::var(JOB_VARIABLE).ok()?;
     let entries = measure_input(&job).context(JOB_VARIABLE);
-    Some(entries.and_then(|entries| print_json(&json!(entries))))
+    Some(entries.and_then(|entries| print_json(&entries)))
 }
 
 fn measure_input(job: &str) -> Result<Vec<Entry>, Box<dyn Error>> {

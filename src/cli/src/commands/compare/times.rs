@@ -2,18 +2,14 @@
 //! and the warnings that the times may be unreliable. A measurement repeats its work many times,
 //! and each repetition is a *round*.
 
-use std::time::SystemTime;
-
 use indicatif::ProgressBar;
-use leasehold_compare::baseline::entry::{Conditions, processor};
-use leasehold_compare::codec::{CodecErrorKind, CodecTimes};
+use leasehold_compare::codec::CodecTimes;
+use leasehold_compare::formats::FormatVariant;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::{Measurement, OnProgress, Timing};
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
-use serde_json::{Value, json};
 
-use crate::build_info;
-use crate::output::{CommandError, Table, print, print_json, rounded_time, warn};
+use crate::output::{CommandError, Table, print, rounded_time, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -58,35 +54,6 @@ pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), Com
         warn(warning);
     }
     Ok(())
-}
-
-/// Adds the fields of the [`Conditions`] to a JSON object.
-pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
-    if let (Some(object), Value::Object(fields)) =
-        (object.as_object_mut(), json!(Conditions::of(rounds)))
-    {
-        object.extend(fields);
-    }
-    object
-}
-
-/// A JSON object with the name of a format, and its figures or why it has none.
-pub(super) fn result_json(name: &str, result: &Result<Measurement, CodecErrorKind>) -> Value {
-    match result {
-        Ok(measured) => json!({
-            "format": name,
-            "bytes": measured.bytes,
-            "encode_us": micros_json(measured.encode),
-            "decode_us": micros_json(measured.decode),
-        }),
-        Err(error) => json!({"format": name, "error": error.to_string()}),
-    }
-}
-
-/// The value of a field such as `encode_us`.
-pub(super) fn micros_json(timing: Timing) -> Value {
-    let p99 = timing.p99.map(|seconds| seconds * 1e6);
-    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": p99})
 }
 
 /// The 99th percentile in a table. A dash if there were too few rounds.
@@ -134,12 +101,10 @@ pub(super) fn measurements(times: &CodecTimes) -> Vec<(String, Measurement)> {
         .collect()
 }
 
-/// Prints a JSON object of results, and adds the program's version, the date and the processor.
-#[allow(clippy::disallowed_methods, reason = "the date of a measurement")]
-pub(super) fn print_results(mut results: Value) -> Result<(), CommandError> {
-    results["version"] = json!(env!("CARGO_PKG_VERSION"));
-    results["commit"] = json!(build_info::commit());
-    results["date"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
-    results["processor"] = json!(processor());
-    print_json(&results)
+/// The results of the formats in the default table.
+pub(super) fn main_formats(times: &CodecTimes) -> CodecTimes {
+    let names = FormatVariant::COMPARED.map(FormatVariant::name);
+    let mut times = times.clone();
+    times.results.retain(|codec| names.contains(&codec.name));
+    times
 }

@@ -50,7 +50,7 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     /// Whether the command prints a report, and not the bytes of a record.
-    pub(crate) const fn is_listing(&self) -> bool {
+    pub(crate) const fn only_prints(&self) -> bool {
         !self.raw
     }
 }

@@ -1,16 +1,12 @@
-//! [`Comparison`]: the figures of `compare --all` for whole batches.
-//!
-//! It prints the sizes and times of all formats. `renewals.rs` does the same for deltas.
+//! The tables of `compare --all` with the sizes and times of whole batches in all formats.
 
-use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::timing::Measurement;
-use leasehold_format::codec::{Format, breakdown, naive_size};
-use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::codec::Format;
 use leasehold_text::numbers::size_ratio;
-use serde_json::{Value, json};
 
-use crate::commands::compare::times::{micros_json, result_json, time_table, with_rounds};
+use crate::commands::compare::results::Comparison;
+use crate::commands::compare::times::time_table;
 use crate::output::{Table, count, decimal, paragraph, rounded_time};
 
 const LISTS_NOTE: &str = "\
@@ -20,29 +16,7 @@ input. To encode, they build a batch from the Vec, sort it if necessary, and
 write it. To decode, they read a batch, build the Vec, and free both. A borrowed
 lease only points to its names, whereas an owned one counts references to them.";
 
-/// The measurements of one batch.
-pub(super) struct Comparison {
-    leases: usize,
-    naive_bytes: usize,
-    /// Estimated lower limit for the size of this batch.
-    entropy_bytes: u64,
-    /// The oldest variant of `compact` that can store the batch.
-    compact: Format,
-    times: CodecTimes,
-}
-
 impl Comparison {
-    /// Adds the figures of the batch itself to the measured times.
-    pub(crate) fn new(batch: &LeaseBatch, times: CodecTimes) -> Self {
-        Self {
-            leases: batch.len(),
-            naive_bytes: naive_size(batch),
-            entropy_bytes: breakdown::estimate_size(batch),
-            compact: Format::Compact.variant_for(batch),
-            times,
-        }
-    }
-
     /// Whether this is another compact format whose size differs from that of `compact` by at most
     /// a byte.
     fn is_like_compact(&self, format: Format) -> bool {
@@ -54,49 +28,6 @@ impl Comparison {
             && format != Format::Compact
             && format != self.compact
             && both.is_some_and(|(entry, compact)| entry.bytes.abs_diff(compact.bytes) <= 1)
-    }
-
-    fn per_lease(&self, entry: &Measurement) -> Option<f64> {
-        (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        let variants = FormatVariant::all().into_iter();
-        let formats: Vec<_> = variants
-            .filter_map(|variant| self.variant_json(variant))
-            .collect();
-        let mut lists = Vec::new();
-        for list in LeaseList::ALL {
-            for format in Format::COMPARED {
-                if let Some(result) = self.times.result_of(&list.codec_name(format)) {
-                    let mut json = result_json(format.name(), result);
-                    json["names"] = json!(list.name());
-                    lists.push(json);
-                }
-            }
-        }
-        let figures = json!({
-            "leases": self.leases,
-            "naive_bytes": self.naive_bytes,
-            "entropy_bytes": self.entropy_bytes,
-            "copy_of_rows_us": micros_json(self.times.copy),
-            "lease_lists": lists,
-            "formats": formats,
-        });
-        with_rounds(self.times.rounds, figures)
-    }
-
-    fn variant_json(&self, variant: FormatVariant) -> Option<Value> {
-        let result = self.times.result_of(&variant.name())?;
-        let mut json = result_json(&variant.name(), result);
-        if variant.format == Format::Compact {
-            json["variant"] = json!(self.compact.name());
-        }
-        if let Ok(entry) = result {
-            json["bytes_per_lease"] = json!(self.per_lease(entry));
-            json["ratio_to_naive"] = json!(entry.bytes as f64 / self.naive_bytes as f64);
-        }
-        Some(json)
     }
 
     /// The tables of the sizes and the times of all variants.
@@ -173,11 +104,13 @@ impl Comparison {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_compare::codec::CodecResult;
+    use leasehold_compare::codec::{CodecResult, CodecTimes};
     use leasehold_compare::rounds::Rounds;
     use leasehold_compare::timing::Timing;
+    use serde_json::json;
 
     use super::*;
+    use crate::commands::compare::json::Formats;
     use crate::output::assert_fits_80_columns;
 
     /// A comparison with the largest figures that the command can show, to test the width of its
@@ -245,7 +178,7 @@ mod tests {
             entry.decode.p99 = None;
         }
         assert!(!comparison.text().contains("p99"));
-        assert!(comparison.json()["formats"][0]["encode_us"]["p99"].is_null());
+        assert!(json!(Formats::of(&comparison))["formats"][0]["encode_us"]["p99"].is_null());
     }
 
     #[test]

@@ -27,9 +27,9 @@ use crate::args::leases::parse_count;
 use crate::args::source::{Source, open_data};
 use crate::args::tls::TlsFileArgs;
 use crate::args::user_settings::UserSettings;
-use crate::commands::compare::generator::Variation;
-use crate::commands::compare::sweep;
-use crate::commands::compare::unused::Unused;
+use crate::commands::compare::args::sweep;
+use crate::commands::compare::args::unused::Unused;
+use crate::commands::compare::args::variation::Variation;
 use crate::output::basis::Basis;
 use crate::output::{CommandError, Context, warn};
 
@@ -39,7 +39,7 @@ pub(super) const SHAPE_SETTINGS: [&str; 5] =
 
 /// Selects a batch.
 #[derive(Debug, Args)]
-pub(super) struct SubjectArgs {
+pub(crate) struct SubjectArgs {
     /// A stored batch, the output of `leasehold decode`, a CSV, the listing of another database,
     /// or a data directory. `-` is standard input
     #[arg(value_name = "FILE|DIR", conflicts_with = "workload")]

@@ -13,7 +13,7 @@ use crate::output::{warn, wrapped_text};
 
 /// Collects the flags and settings that have no effect on the chosen report. Those with the same
 /// reason share one warning.
-pub(super) struct Unused<'a> {
+pub(crate) struct Unused<'a> {
     given: &'a UserSettings,
     /// The given settings that do have an effect.
     used: Settings,

@@ -3,42 +3,10 @@
 //! `compare --all` prints these figures after those of whole batches, and the default report has
 //! one line of them.
 
-use leasehold_compare::renewals::{DeltaSeries, RenewalComparison};
-use leasehold_compare::rounds::Rounds;
-use leasehold_format::codec::Format;
-use leasehold_format::model::batch::LeaseBatch;
-use serde_json::{Value, json};
+use leasehold_compare::renewals::{DeltaSeries, RenewalComparison, SeriesError};
 
-use crate::commands::compare::times::{
-    describe_rounds, micros_json, p99_text, with_progress, with_rounds,
-};
+use crate::commands::compare::times::{describe_rounds, p99_text};
 use crate::output::{Table, count, decimal, paragraph, rounded_time, wrapped_text};
-
-pub(super) fn json(renewals: &RenewalComparison) -> Value {
-    let series = match &renewals.series {
-        Ok(series) => series,
-        Err(error) => return json!({"error": error.to_string()}),
-    };
-    let series: Vec<_> = series
-        .iter()
-        .map(|series| {
-            let figures = json!({
-                "changed": series.changed,
-                "snapshot_bytes": series.snapshot_bytes,
-                "mean_delta_bytes": series.mean_delta_bytes,
-                "mean_renewal_bytes": series.mean_renewal_bytes,
-                "make_us": micros_json(series.make),
-                "apply_us": micros_json(series.apply),
-            });
-            with_rounds(series.rounds, figures)
-        })
-        .collect();
-    json!({
-        "snapshot_format": Format::Columnar.name(),
-        "snapshot_every": renewals.snapshot_every,
-        "renewals": series,
-    })
-}
 
 pub(super) fn text(renewals: &RenewalComparison) -> String {
     let series = match &renewals.series {
@@ -77,26 +45,22 @@ pub(super) fn text(renewals: &RenewalComparison) -> String {
     )
 }
 
-/// Measures a renewal that changes no lease. Returns the line for it in the default report, and the
-/// rounds of its times.
-pub(super) fn plain_renewal(batch: &LeaseBatch, rounds: Option<u32>) -> (String, Option<Rounds>) {
-    // All such deltas are alike, so one after the snapshot is enough.
-    match with_progress(|on_progress| DeltaSeries::measure(batch, 0, 2, rounds, on_progress)) {
-        Ok(series) => {
-            let line = format!(
-                "As a delta, a renewal takes {} bytes, {} to encode and {} to decode.\n",
-                series.mean_delta_bytes,
-                rounded_time(series.make.median),
-                rounded_time(series.apply.median)
-            );
-            (line, Some(series.rounds))
-        }
-        Err(error) => (paragraph(&format!("layout delta: {error}")), None),
+/// The line of the default report on a renewal that changes no lease.
+pub(super) fn plain_renewal(series: &Result<DeltaSeries, SeriesError>) -> String {
+    match series {
+        Ok(series) => format!(
+            "As a delta, a renewal takes {} bytes, {} to encode and {} to decode.\n",
+            series.mean_delta_bytes,
+            rounded_time(series.make.median),
+            rounded_time(series.apply.median)
+        ),
+        Err(error) => paragraph(&format!("layout delta: {error}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_compare::rounds::Rounds;
     use leasehold_compare::timing::Timing;
 
     use super::*;

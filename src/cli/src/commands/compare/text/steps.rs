@@ -4,7 +4,6 @@ use leasehold_compare::overview::COMPACT_V2_NOTE;
 use leasehold_compare::steps::{StepSize, StepSizes};
 use leasehold_format::codec::Format;
 use leasehold_text::table::widest_that_fits;
-use serde_json::{Value, json};
 
 use crate::output::{Table, count, decimal, wrapped_text};
 
@@ -19,28 +18,7 @@ struct Line {
     factor: String,
 }
 
-pub(super) fn json(sizes: &StepSizes) -> Value {
-    let steps = sizes.steps.iter().map(|size| {
-        json!({
-            "number": size.step.number(),
-            "step": size.step.name(),
-            "bytes": size.after,
-            "saved_bytes": size.saved(),
-            "bytes_without": size.without,
-        })
-    });
-    json!({
-        "leases": sizes.leases,
-        "naive_bytes": sizes.naive,
-        "steps": steps.collect::<Value>(),
-        "compact_bytes": sizes.compact(),
-        "compact_variant": sizes.variant.name(),
-        "columnar_bytes": sizes.columnar,
-        "delta_bytes": sizes.delta,
-    })
-}
-
-pub(super) fn text(sizes: &StepSizes) -> String {
+pub(crate) fn text(sizes: &StepSizes) -> String {
     let format = |name: &str, bytes: usize| Line {
         name: name.to_owned(),
         bytes: count(bytes as u64),
