@@ -6,6 +6,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::setting::parse_bytes;
 use leasehold_text::duration;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use crate::error::ScenarioError;
 use crate::sections;
@@ -55,27 +56,19 @@ impl Expectation {
     /// If there is no limit, a limit has the wrong unit, the lower one is above the upper one, or
     /// the percentile is out of range.
     pub fn limits(&self) -> Result<Vec<Limit>, ScenarioError> {
-        if let Some(percentile) = self
-            .percentile
-            .filter(|percentile| !(0.0..=100.0).contains(percentile))
+        let invalid = |reason: &str| Err(ScenarioError::Invalid(reason.to_owned()));
+        if let Some(percentile) = self.percentile
+            && !(0.0..=100.0).contains(&percentile)
         {
-            return Err(ScenarioError::Invalid(format!(
-                "percentile = {percentile} is outside 0..=100"
-            )));
+            return invalid(&format!("percentile = {percentile} is outside 0..=100"));
         }
         let value = |limit: &Option<Quantity>| {
-            limit
-                .as_ref()
-                .map(|limit| self.value(limit).map_err(ScenarioError::Invalid))
-                .transpose()
+            let value = limit.as_ref().map(|limit| self.value(limit));
+            value.transpose().map_err(ScenarioError::Invalid)
         };
         match (value(&self.at_least)?, value(&self.at_most)?) {
-            (None, None) => Err(ScenarioError::Invalid(
-                "it has no limit: add `at_most` or `at_least`".to_owned(),
-            )),
-            (Some(min), Some(max)) if min > max => Err(ScenarioError::Invalid(
-                "`at_least` is more than `at_most`".to_owned(),
-            )),
+            (None, None) => invalid("it has no limit: add `at_most` or `at_least`"),
+            (Some(min), Some(max)) if min > max => invalid("`at_least` is more than `at_most`"),
             (min, max) => Ok(min
                 // A renewal that is too late is measured as a margin of 0. So the lower limit of a
                 // margin is at least 1 µs, or `at_least = 0` would accept late renewals.
@@ -105,8 +98,9 @@ impl Expectation {
 }
 
 /// A value that a simulation measures.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum Measure {
     /// The length of each interruption in which no node served a partition.
     Unserved,
@@ -134,14 +128,8 @@ pub enum Unit {
 
 impl Measure {
     /// Name in scenarios and reports.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unserved => "unserved",
-            Self::Margin => "margin",
-            Self::BytesPerDay => "bytes-per-day",
-            Self::Moves => "moves",
-            Self::Expiries => "expiries",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Unit of its values and limits.

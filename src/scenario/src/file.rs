@@ -116,10 +116,8 @@ impl<'a> Parser<'a> {
                     self.file.others.push(OtherKey { name, value, line });
                 }
                 _ if is_section => {
-                    return Err(self.error(
-                        item.span(),
-                        format!("`{name}` is a section: write [{name}]"),
-                    ));
+                    let reason = format!("`{name}` is a section: write [{name}]");
+                    return Err(self.error(item.span(), reason));
                 }
                 _ => {
                     let reason = self.describe_unknown(section, written.get_ref());

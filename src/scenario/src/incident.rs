@@ -41,12 +41,8 @@ impl<'a> Incident<'a> {
         at: Duration,
         kind: fn(&mut Self),
     ) -> Vec<Operation> {
-        let mut nodes: Vec<_> = scenario
-            .all_process_names()
-            .nodes()
-            .iter()
-            .map(|name| name.to_string())
-            .collect();
+        let names = scenario.all_process_names();
+        let mut nodes: Vec<_> = names.nodes().iter().map(|name| name.to_string()).collect();
         let first = generator.rng.random_range(0..nodes.len() as u32);
         nodes.rotate_left(first as usize);
         let waits_for_batch = !generator.is_one_in(4);
@@ -62,11 +58,7 @@ impl<'a> Incident<'a> {
                 .operations
                 .iter()
                 .all(|operation| operation.on.is_none() && operation.every.is_none());
-        let delay = incident.time(0..=2)
-            + scenario
-                .network
-                .max_request()
-                .next_multiple_of(Duration::from_millis(10));
+        let delay = incident.time(0..=2) + incident.request_time();
         for operation in &mut incident.operations {
             if waits_for_batch {
                 operation.after = Some(operation.at + delay);
@@ -138,11 +130,7 @@ impl<'a> Incident<'a> {
     /// Several times, a restore undoes the last batch, and the batch of another writer gets its
     /// revision.
     fn reused_revisions(&mut self) {
-        let acknowledged = self
-            .scenario
-            .network
-            .max_request()
-            .next_multiple_of(Duration::from_millis(10));
+        let acknowledged = self.request_time();
         let down = Duration::from_millis(1);
         let mut at = BEGIN;
         for _ in 0..4 {
@@ -210,8 +198,8 @@ impl<'a> Incident<'a> {
     /// long enough for a standby to give the node's leases to others. The node may reach only the
     /// driver on its own machine.
     pub(crate) fn frozen_machine(&mut self) {
-        let mut lengths = [self.time(200..=400), self.time(1..=100)];
-        lengths.rotate_left(self.one_of(&[0, 1]));
+        let lengths = [self.time(200..=400), self.time(1..=100)];
+        let lengths = self.in_any_order(lengths);
         let mut at = BEGIN;
         for (node, length) in self.nodes.clone().into_iter().zip(lengths) {
             let end = length + self.time(10..=100);
@@ -270,9 +258,8 @@ impl<'a> Incident<'a> {
     /// clocks of the two differ.
     pub(crate) fn frozen_successor(&mut self) {
         let cut = self.time(1_200..=1_600);
-        let (action, mut ends) =
-            self.one_of(&[(Partition, [ACTIVE, "store"]), (Cut, [ACTIVE, "store"])]);
-        ends.rotate_left(self.one_of(&[0, 1]));
+        let action = self.one_of(&[Partition, Cut]);
+        let ends = self.in_any_order([ACTIVE, "store"]);
         self.link(action, ends, BEGIN, cut);
         let at = self.time(50..=400);
         let length = self.time(12..=120);
@@ -331,8 +318,7 @@ impl<'a> Incident<'a> {
             StallStore, StallStore, CrashStore, FillStore, Clog, Partition, DropAck,
         ]);
         let disturbance = if matches!(action, Clog | Partition) {
-            let mut ends = ["drivers", "store"];
-            ends.rotate_left(self.one_of(&[0, 1]));
+            let ends = self.in_any_order(["drivers", "store"]);
             self.link(action, ends, BEGIN, length)
         } else {
             self.add(action, BEGIN, length)
@@ -409,20 +395,14 @@ impl<'a> Incident<'a> {
                 |limit: Duration| (limit.times(percent) / 100).floor_millis().max(MILLISECOND);
             let operation = match self.generator.rng.random_range(0..6) {
                 0 => self.add(StallStore, at, part(tolerances.stall)),
-                1 => self.add(PauseDriver, at, part(tolerances.stall)),
-                2 => {
-                    let limit = if has_standby {
-                        tolerances.standby_pause
-                    } else {
-                        tolerances.stall
-                    };
-                    let pause = self.add(PauseDriver, at, part(limit));
-                    pause.target = has_standby.then(|| STANDBY.to_owned());
+                2 if has_standby => {
+                    let pause = self.add(PauseDriver, at, part(tolerances.standby_pause));
+                    pause.target = Some(STANDBY.to_owned());
                     pause
                 }
+                1 | 2 => self.add(PauseDriver, at, part(tolerances.stall)),
                 3 => {
-                    let mut ends = [&node, "drivers"];
-                    ends.rotate_left(self.one_of(&[0, 1]));
+                    let ends = self.in_any_order([node.as_str(), "drivers"]);
                     self.link(Clog, ends, at, part(tolerances.clog))
                 }
                 _ => {
@@ -593,11 +573,8 @@ impl<'a> Incident<'a> {
                 / timings.lease_interval.millis();
         let outlasts_wait =
             self.scenario.cluster.drivers > 1 && waited < 140 && !self.generator.is_one_in(4);
-        let end = self.time(if outlasts_wait {
-            waited..=140
-        } else {
-            10..=140
-        });
+        let earliest = if outlasts_wait { waited } else { 10 };
+        let end = self.time(earliest..=140);
         let down = self.time(1..=2);
         if self.scenario.cluster.drivers > 1 {
             let action = self.one_of(&[Cut, Clog]);
@@ -659,13 +636,13 @@ impl<'a> Incident<'a> {
     fn impaired_driver(&mut self) {
         let length = self.time(700..=1_000);
         let delay = self.time(60..=200);
-        let (action, mut ends) = self.one_of(&[
-            (Cut, [ACTIVE, "nodes"]),
-            (Partition, [ACTIVE, "nodes"]),
-            (Cut, [ACTIVE, "store"]),
-            (SlowLink, [ACTIVE, "store"]),
+        let (action, peer) = self.one_of(&[
+            (Cut, "nodes"),
+            (Partition, "nodes"),
+            (Cut, "store"),
+            (SlowLink, "store"),
         ]);
-        ends.rotate_left(self.one_of(&[0, 1]));
+        let ends = self.in_any_order([ACTIVE, peer]);
         self.link(action, ends, BEGIN, length).delay = Some(delay).filter(|_| action == SlowLink);
     }
 
@@ -680,8 +657,7 @@ impl<'a> Incident<'a> {
     fn slow_node(&mut self) {
         let nodes = self.nodes.clone();
         let length = self.time(200..=1_200);
-        let mut ends = [&nodes[0], "drivers"];
-        ends.rotate_left(self.one_of(&[0, 1]));
+        let ends = self.in_any_order([nodes[0].as_str(), "drivers"]);
         self.link(SlowLink, ends, BEGIN, length).delay = Some(self.time(35..=50));
         self.add(SlowStore, BEGIN, length).delay = Some(self.time(10..=25));
         for node in nodes.into_iter().skip(1) {
@@ -790,15 +766,21 @@ impl<'a> Incident<'a> {
     /// Draws a time within a range that is given in percent of the lease interval. The result is a
     /// multiple of 10 ms.
     fn time(&mut self, percent: RangeInclusive<u64>) -> Duration {
-        let tens = |percent: &u64| {
-            (self.scenario.timings.lease_interval.millis() * percent).div_ceil(1_000)
-        };
-        Duration::from_millis(
-            10 * self
-                .generator
-                .rng
-                .random_range(tens(percent.start())..=tens(percent.end())),
-        )
+        let interval = self.scenario.timings.lease_interval.millis();
+        let tens = |percent: &u64| (interval * percent).div_ceil(1_000);
+        let range = tens(percent.start())..=tens(percent.end());
+        Duration::from_millis(10 * self.generator.rng.random_range(range))
+    }
+
+    /// The longest time of a store request without faults, rounded up to a multiple of 10 ms.
+    fn request_time(&self) -> Duration {
+        let longest = self.scenario.network.max_request();
+        longest.next_multiple_of(Duration::from_millis(10))
+    }
+
+    fn in_any_order<T>(&mut self, mut pair: [T; 2]) -> [T; 2] {
+        pair.rotate_left(self.one_of(&[0, 1]));
+        pair
     }
 
     fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {

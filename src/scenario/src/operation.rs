@@ -14,6 +14,7 @@ use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::catalog::duration::{optional_text, text};
 use leasehold_metadata::settings;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::error::ScenarioError;
 use crate::parameter::{Argument, Parameter};
@@ -45,26 +46,17 @@ pub struct Operation {
     #[serde(with = "text")]
     pub at: Duration,
     /// Period of a repeated operation.
-    #[serde(
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<Duration>,
     /// If this is set, the operation does not run at `at`, but at the first such event from then
     /// on.
-    #[serde(
-        default,
-        deserialize_with = "sections::in_any_case",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "sections::in_any_case")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<Trigger>,
     /// The delay between the event `on` and the operation.
-    #[serde(
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Duration>,
     /// What happens.
     #[serde(rename = "do", deserialize_with = "sections::in_any_case")]
@@ -82,26 +74,16 @@ pub struct Operation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// How long the fault lasts.
-    #[serde(
-        rename = "for",
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "for", default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub duration: Option<Duration>,
     /// Downtime of a process.
-    #[serde(
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub down: Option<Duration>,
     /// Added delay.
-    #[serde(
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
     /// Number of tables, groups, restarts or requests.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,32 +92,22 @@ pub struct Operation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// Step of a clock. Negative: backwards.
-    #[serde(
-        rename = "step",
-        default,
-        with = "sections::signed_millis",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "sections::signed_millis")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<SignedDuration>,
     /// Drift of a clock, parts per million. Negative: slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ppm: Option<i64>,
     /// Point at which a driver crashes.
-    #[serde(
-        default,
-        deserialize_with = "sections::in_any_case",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "sections::in_any_case")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<CrashPoint>,
     /// For `upgrade`: the newest version of the exchange that the restarted processes support.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<Version>,
     /// Age of a backup.
-    #[serde(
-        default,
-        with = "optional_text",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, with = "optional_text")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub age: Option<Duration>,
     /// Prefix of keys of the store.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -342,9 +314,9 @@ impl Operation {
 
     /// The parameters that are given, with their values.
     fn arguments(&self) -> impl Iterator<Item = (Parameter, Argument<'_>)> {
-        Parameter::ALL
-            .into_iter()
-            .filter_map(|parameter| Some((parameter, self.argument(parameter)?)))
+        Parameter::VARIANTS
+            .iter()
+            .filter_map(|&parameter| Some((parameter, self.argument(parameter)?)))
     }
 
     fn argument(&self, parameter: Parameter) -> Option<Argument<'_>> {
@@ -360,7 +332,7 @@ impl Operation {
             Parameter::Percent => self.percent.map(Argument::number),
             Parameter::Step => self.step.map(Argument::SignedTime),
             Parameter::Ppm => self.ppm.map(Argument::Number),
-            Parameter::Point => self.point.map(|point| Argument::Text(point.name())),
+            Parameter::Point => self.point.map(|point| Argument::Text(point.into())),
             Parameter::Version => self.version.map(Argument::number),
             Parameter::Age => self.age.map(Argument::Time),
             Parameter::Prefix => self.prefix.as_deref().map(Argument::Text),
@@ -422,7 +394,10 @@ impl Trigger {
 }
 
 /// Point at which a driver crashes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashPoint {
     /// At once.
@@ -438,30 +413,6 @@ pub enum CrashPoint {
     AfterWrite,
     /// After a batch write was acknowledged, before it sends a message.
     AfterAck,
-}
-
-impl CrashPoint {
-    /// All points.
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Now,
-        Self::AfterTakeover,
-        Self::AfterRead,
-        Self::BeforeWrite,
-        Self::AfterWrite,
-        Self::AfterAck,
-    ];
-
-    /// Name in scenarios and reports.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Now => "now",
-            Self::AfterTakeover => "after-takeover",
-            Self::AfterRead => "after-read",
-            Self::BeforeWrite => "before-write",
-            Self::AfterWrite => "after-write",
-            Self::AfterAck => "after-ack",
-        }
-    }
 }
 
 macro_rules! actions {

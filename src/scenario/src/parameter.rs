@@ -4,9 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_format::model::time::SignedDuration;
+use strum::{Display, IntoStaticStr, VariantArray};
 
-/// A setting of an [`Operation`](crate::Operation) that only some actions take.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A setting of an [`Operation`](crate::Operation) that only some actions take. An operation prints
+/// its parameters in this order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Parameter {
     /// The name of a node.
     Node,
@@ -45,54 +48,14 @@ pub enum Parameter {
 }
 
 impl Parameter {
-    /// All parameters, in the order in which an operation prints them.
-    pub(crate) const ALL: [Self; 17] = [
-        Self::Node,
-        Self::Target,
-        Self::From,
-        Self::To,
-        Self::For,
-        Self::Down,
-        Self::Delay,
-        Self::Count,
-        Self::Percent,
-        Self::Step,
-        Self::Ppm,
-        Self::Point,
-        Self::Version,
-        Self::Age,
-        Self::Prefix,
-        Self::Partitions,
-        Self::Table,
-    ];
-
     /// Name in scenarios and reports.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Target => "target",
-            Self::From => "from",
-            Self::To => "to",
-            Self::For => "for",
-            Self::Down => "down",
-            Self::Delay => "delay",
-            Self::Count => "count",
-            Self::Percent => "percent",
-            Self::Step => "step",
-            Self::Ppm => "ppm",
-            Self::Point => "point",
-            Self::Version => "version",
-            Self::Age => "age",
-            Self::Prefix => "prefix",
-            Self::Partitions => "partitions",
-            Self::Table => "table",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|parameter| parameter.name() == name)
+        let mut all = Self::VARIANTS.iter().copied();
+        all.find(|parameter| parameter.name() == name)
     }
 
     /// Whether a scenario file has the value as a number, without quotes.
@@ -124,12 +87,6 @@ impl Parameter {
     /// Whether an operation still has an effect if the value is 0.
     pub(crate) const fn may_be_zero(self) -> bool {
         matches!(self, Self::Down | Self::Version)
-    }
-}
-
-impl fmt::Display for Parameter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

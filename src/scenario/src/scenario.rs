@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
-use leasehold_format::model::ids::shorten;
-use leasehold_format::model::ids::{AvailabilityZone, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, NodeName, shorten};
 use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::duration::{MAX_DURATION, duration_text, optional_text};
 use leasehold_metadata::catalog::limits::FixedLimits;
@@ -335,6 +334,12 @@ impl Scenario {
             }
         }
         names
+    }
+
+    /// The number of partitions of all tables and zones at the start.
+    #[doc(hidden)]
+    pub fn group_count(&self) -> u64 {
+        self.objects().into_values().map(u64::from).sum()
     }
 
     /// Whether any operation has one of these actions.

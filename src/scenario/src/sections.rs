@@ -40,8 +40,7 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
     };
     parse(table.clone()).map_err(|reason| {
         let fails_alone = |(key, value): &(&String, &Value)| {
-            let mut alone = Map::new();
-            alone.insert((*key).clone(), (*value).clone());
+            let alone = Map::from_iter([((*key).clone(), (*value).clone())]);
             !reason.starts_with("missing field") && parse(alone).is_err_and(|other| other == reason)
         };
         TableError {

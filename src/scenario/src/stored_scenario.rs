@@ -30,14 +30,9 @@ pub fn load_scenario(store: &dyn Metastorage) -> Result<Option<(Scenario, Settin
 /// If an entry is damaged or a delta is missing.
 pub fn scenario_of_entries(entries: &[Entry]) -> Result<Option<(Scenario, Settings)>, StartError> {
     let get = |key: &[u8]| entries.iter().find(|entry| *entry.key == *key);
+    let is_delta = |entry: &&Entry| entry.key.starts_with(records::DELTA_PREFIX);
     let mut batches = vec![get(records::BATCH_KEY).cloned()];
-    batches.extend(
-        entries
-            .iter()
-            .filter(|entry| entry.key.starts_with(records::DELTA_PREFIX))
-            .cloned()
-            .map(Some),
-    );
+    batches.extend(entries.iter().filter(is_delta).cloned().map(Some));
     let state = StoredState::from_entries(&batches)?.filter(|state| !state.batch().is_empty());
     let (Some(record), Some(state), Some(heartbeat)) = (get(RECORD_KEY), state, get(HEARTBEAT_KEY))
     else {

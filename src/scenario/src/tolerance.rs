@@ -83,11 +83,8 @@ impl Tolerances {
     pub fn cover(&self, operation: &Operation, scenario: &Scenario) -> bool {
         let duration = operation.duration().floor_micros();
         let is_node = |name: &Option<String>| {
-            scenario
-                .all_process_names()
-                .select_or_all(name.as_deref())
-                .kind()
-                == ProcessSelector::Nodes
+            let selected = scenario.all_process_names().select_or_all(name.as_deref());
+            selected.kind() == ProcessSelector::Nodes
         };
         match operation.action {
             Action::PauseDriver if operation.target.as_deref() == Some(STANDBY) => {

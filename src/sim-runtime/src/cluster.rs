@@ -17,8 +17,7 @@ use leasehold_daemon::status::{
     DriverState, KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod,
 };
 use leasehold_daemon::view::View;
-use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::messages::Reconnects;
+use leasehold_driver::messages::{DriverEvent, Reconnects};
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
@@ -475,20 +474,14 @@ impl StateMachine for SimulatedCluster {
             longest_ms: outage.duration(self.cluster.now()).millis(),
             is_upper_bound: false,
         });
-        self.cluster
-            .serving()
-            .unserved()
-            .next()
-            .map(|(_, unserved)| loop_time(unserved.since))
+        let (_, unserved) = self.cluster.serving().unserved().next()?;
+        Some(loop_time(unserved.since))
     }
 
     fn write_exchange(&self, view: &View) {
         let unserved = &view.metrics().unserved;
-        unserved.inc_by(
-            self.cluster
-                .unserved_requests()
-                .saturating_sub(unserved.get()),
-        );
+        let total = self.cluster.unserved_requests();
+        unserved.inc_by(total.saturating_sub(unserved.get()));
         if !self.cluster.scenario().rules().nodes_watch_store {
             view.set_exchange(
                 self.cluster.exchange_peers(),

@@ -127,10 +127,7 @@ impl Explanation {
         if let Some(from_end) = routine.position(|entry| entry.kind == kind) {
             self.timeline.remove(self.timeline.len() - 1 - from_end);
         }
-        self.timeline.push_back(TimelineEntry {
-            kind,
-            ..entry(cluster, text)
-        });
+        self.timeline.push_back(entry(cluster, text, kind));
         shorten(&mut self.timeline, MAX_ENTRIES);
     }
 }
@@ -150,12 +147,12 @@ fn shorten(entries: &mut VecDeque<TimelineEntry>, count: usize) {
     }
 }
 
-fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
+fn entry(cluster: &Cluster, text: String, kind: EntryKind) -> TimelineEntry {
     let elapsed = cluster.now() - cluster.started_at();
     TimelineEntry {
         elapsed,
         text,
-        kind: EntryKind::Other,
+        kind,
     }
 }
 
@@ -169,14 +166,13 @@ impl Observer for Explanation {
                     .map(|period| format!(" every {}", humantime::format_duration(period)));
                 let text = format!("{operation}{}", every.as_deref().unwrap_or(""));
                 if every.is_none() || self.operations.iter().all(|known| known.text != text) {
-                    self.operations.push(entry(cluster, text));
+                    self.operations.push(entry(cluster, text, EntryKind::Other));
                 }
                 return;
             }
             ClusterEvent::Healed => {
-                return self
-                    .operations
-                    .push(entry(cluster, "all faults end".to_owned()));
+                let text = "all faults end".to_owned();
+                return self.operations.push(entry(cluster, text, EntryKind::Other));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
                 format!("{} becomes active", Process::Driver(*index))
@@ -231,18 +227,11 @@ impl Observer for Explanation {
     fn send_requests(&mut self, cluster: &mut Cluster) {
         let Some(group) = self.group else { return };
         for (node, guard) in self.guards.changes(cluster, group) {
-            let text = format!(
-                "{} {}",
-                cluster.name_of(Process::Node(node)),
-                describe_guard(guard)
-            );
-            self.add_or_replace(
-                cluster,
-                text,
-                guard.map_or(EntryKind::Other, |guard| {
-                    EntryKind::Guard(node, guard.token)
-                }),
-            );
+            let name = cluster.name_of(Process::Node(node));
+            let kind = guard.map_or(EntryKind::Other, |guard| {
+                EntryKind::Guard(node, guard.token)
+            });
+            self.add_or_replace(cluster, format!("{name} {}", describe_guard(guard)), kind);
         }
     }
 

@@ -214,20 +214,16 @@ impl RunMetrics {
         self.written_bytes += other.written_bytes;
         self.naive_bytes += other.naive_bytes;
         self.misread_batches += other.misread_batches;
-        self.first_misread = self
-            .first_misread
-            .into_iter()
-            .chain(other.first_misread)
-            .min();
+        let first_misreads = [self.first_misread, other.first_misread];
+        self.first_misread = first_misreads.into_iter().flatten().min();
         self.conflicts += other.conflicts;
         self.unknown_outcomes += other.unknown_outcomes;
         self.failed_writes += other.failed_writes;
         self.moved_leases += other.moved_leases;
         self.refusals += other.refusals;
-        self.first_refusal = self
-            .first_refusal
-            .take()
-            .or_else(|| other.first_refusal.clone());
+        if self.first_refusal.is_none() {
+            self.first_refusal.clone_from(&other.first_refusal);
+        }
         self.unserved_requests += other.unserved_requests;
         self.busiest_percent = self.busiest_percent.max(other.busiest_percent);
         self.busiest_at_end = self.busiest_at_end.max(other.busiest_at_end);
@@ -288,7 +284,7 @@ impl MetricsCollector {
         self.count_missed_renewal(cluster, &watched_leases(cluster));
         self.load_window.finish(&mut self.metrics);
         self.metrics.unserved_requests = cluster.unserved_requests();
-        self.metrics.expiries = cluster.serving().expiries();
+        self.metrics.expiries = cluster.serving().expiries;
         let catalog = cluster.catalog();
         let is_up = |name: &NodeName| cluster.topology().id_of(name).is_some();
         let groups = catalog
@@ -296,7 +292,7 @@ impl MetricsCollector {
             .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
         self.metrics.without_majority = groups.count() as u64;
         self.metrics.has_lost_store_majority = cluster.has_lost_store_majority();
-        self.metrics.traffic = cluster.message_counts();
+        self.metrics.traffic = cluster.network().counts;
         self.metrics.outages = self.outages.measured();
         let is_long = |outage: &&Outage| outage.duration(cluster.now()) > LONG;
         self.metrics.long_outages = self.metrics.outages.iter().filter(is_long).count() as u64;
@@ -424,18 +420,11 @@ impl MetricsCollector {
         self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
             self.count_holder_change(cluster, change);
-            let Some(old) = change
-                .old
-                .as_ref()
-                .filter(|old| old.accepted && old.prolongable)
-            else {
-                continue;
-            };
-            let is_kept = change
-                .new
-                .as_ref()
-                .is_some_and(|new| new.start == old.start);
-            if !is_kept && expects_renewal(cluster, (old.holder_id, &old.holder_name), old.group) {
+            let LeaseChange { old, new } = change;
+            if let Some(old) = old.as_ref().filter(|old| old.accepted && old.prolongable)
+                && new.as_ref().is_none_or(|new| new.start != old.start)
+                && expects_renewal(cluster, (old.holder_id, &old.holder_name), old.group)
+            {
                 self.metrics.false_expiries += 1;
             }
         }
@@ -453,7 +442,7 @@ fn expects_renewal(cluster: &Cluster, (id, name): (NodeId, &NodeName), group: Gr
 /// yet.
 fn watched_leases(cluster: &Cluster) -> LeaseBatch {
     let watched = cluster.watched_batch();
-    watched.map_or_else(LeaseBatch::default, |watched| watched.update.batch.clone())
+    watched.map_or_else(LeaseBatch::default, |watched| watched.batch.clone())
 }
 
 /// Whether the cluster could serve a partition that the real system of its model could not, because
@@ -561,11 +550,8 @@ impl Observer for MetricsCollector {
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
                     if start.was_served {
-                        self.metrics.worst_moments.add_interruption(
-                            cluster,
-                            start.group,
-                            start.unserved_for,
-                        );
+                        let worst = &mut self.metrics.worst_moments;
+                        worst.add_interruption(cluster, start.group, start.unserved_for);
                     }
                     if start.last_server.is_some_and(|server| server.is_planned)
                         && start.unserved_for <= MAX_PLANNED_MOVE
@@ -800,37 +786,25 @@ mod tests {
 
     use super::*;
 
-    /// Gives `lease_gaps` a batch of these leases, as if the store had sent it after `previous`.
-    /// The new batch then becomes `previous`.
-    fn send_batch(
-        lease_gaps: &mut LeaseGaps,
-        previous: &mut LeaseBatch,
-        now: ClusterTime,
-        leases: &[Lease],
-        gaps: &mut Distribution,
-    ) {
-        let batch = LeaseBatch::from_leases(leases).unwrap();
-        let changes = diff(previous, &batch).into();
-        let update = LeaseUpdate {
-            revision: now.micros(),
-            previous_revision: 0,
-            time: HybridTimestamp::MIN,
-            batch,
-            changes,
-        };
-        lease_gaps.on_watched_batch(previous, &update, now, gaps);
-        *previous = update.batch;
-    }
-
     #[test]
     fn gap_begins_at_expiration_of_a_lease_excluded_from_renewals() {
         let mut leases: Vec<Lease> = Workload::Steady.with_tables(1).owned_leases().collect();
         let end = leases[0].expiration.time();
         let mut lease_gaps = LeaseGaps::default();
         let mut gaps = Distribution::default();
-        let mut batch = LeaseBatch::default();
-        let mut send =
-            |now, leases: &[Lease]| send_batch(&mut lease_gaps, &mut batch, now, leases, &mut gaps);
+        let mut previous = LeaseBatch::default();
+        let mut send = |now: ClusterTime, leases: &[Lease]| {
+            let batch = LeaseBatch::from_leases(leases).unwrap();
+            let update = LeaseUpdate {
+                revision: now.micros(),
+                previous_revision: 0,
+                time: HybridTimestamp::MIN,
+                changes: diff(&previous, &batch).into(),
+                batch,
+            };
+            lease_gaps.on_watched_batch(&previous, &update, now, &mut gaps);
+            previous = update.batch;
+        };
         send(end - Duration::from_secs(3), &leases);
         for lease in &mut leases[1..] {
             lease.expiration = lease.expiration.plus(Duration::from_millis(2_500));

@@ -82,16 +82,15 @@ impl OutageScore {
     /// Returns how many of the outages in [`causes`](Self::causes) a driver has recorded, and for
     /// how many of these the recorded cause fits the injected fault.
     pub fn fitting(&self) -> (u64, u64) {
-        let listed = self
-            .causes
-            .iter()
-            .filter_map(|((fault, cause), n)| Some((*fault, (*cause)?, *n)));
-        listed.fold((0, 0), |(all, fitting), (action, cause, count)| {
-            (
-                all + count,
-                fitting + count * u64::from(fits(action, cause)),
-            )
-        })
+        let mut all = 0;
+        let mut fitting = 0;
+        for (&(action, cause), count) in &self.causes {
+            if let Some(cause) = cause {
+                all += count;
+                fitting += count * u64::from(fits(action, cause));
+            }
+        }
+        (all, fitting)
     }
 }
 
@@ -141,8 +140,9 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         // a fair diagnosis too.
         FreezeDriver => &[NoDriver, OutageCause::WrongClock],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
-        | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
-        StartNode | CreateTables | DropTables => &[LeaseMoved],
+        | ResumeNode | AddNode | RemoveNode | StartNode | CreateTables | DropTables => {
+            &[LeaseMoved]
+        }
         Duplicate | CompactHistory | ZombieNode | LongRequests | TimedRequests => &[],
     };
     causes.contains(&cause)
@@ -219,13 +219,13 @@ impl OutageComparison {
             ClusterEvent::OperationExecuted(operation) => {
                 // In the model `ignite-3`, each driver runs on a node. A fault of the driver hits
                 // that node too, so it counts as a fault of the node.
-                let action = match (
-                    operation.action,
-                    cluster.scenario().world_rules().store_runs_on_nodes,
-                ) {
-                    (Action::CrashDriver | Action::RestartDriver, true) => Action::RestartNode,
-                    (Action::PauseDriver, true) => Action::PauseNode,
-                    (action, _) => action,
+                let runs_on_node = cluster.scenario().world_rules().store_runs_on_nodes;
+                let action = match operation.action {
+                    Action::CrashDriver | Action::RestartDriver if runs_on_node => {
+                        Action::RestartNode
+                    }
+                    Action::PauseDriver if runs_on_node => Action::PauseNode,
+                    action => action,
                 };
                 let first = ExecutedOperations {
                     first_action: action,
@@ -261,11 +261,7 @@ impl OutageComparison {
         let skew = scenario.timings.max_skew;
         let overlap = |outage: &Outage, period: &Period| {
             let to = outage.to.unwrap_or(ClusterTime::MAX) + skew;
-            let to = to.min(
-                period
-                    .to
-                    .map_or(ClusterTime::MAX, ClusterTime::floor_millis),
-            );
+            let to = period.to.map_or(to, |end| to.min(end.floor_millis()));
             to.checked_duration_since((outage.from - skew).max(period.from.floor_millis()))
         };
         let mut score = OutageScore {
@@ -283,15 +279,11 @@ impl OutageComparison {
             // The true cause is only certain if the run has executed exactly one operation. A swarm
             // can inject one more crash at `heal`, which is not counted as an operation, so leave
             // out the outages that begin at or after `heal`.
-            if let Some(ExecutedOperations {
-                first_action: action,
-                count: 1,
-                ..
-            }) = self.operations
-                && cluster
-                    .healed_at()
-                    .is_none_or(|healed_at| period.from < healed_at)
+            if let Some(operations) = self.operations
+                && operations.count == 1
+                && cluster.healed_at().is_none_or(|at| period.from < at)
             {
+                let action = operations.first_action;
                 *score.causes.entry((action, cause)).or_default() += 1;
             }
         }

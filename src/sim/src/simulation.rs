@@ -206,13 +206,8 @@ impl Simulation {
             }
             ClusterOutput::DeleteKeys(prefix) => {
                 let entries = self.store.range(&Range::prefix(prefix.as_bytes()))?;
-                self.lose_values(
-                    entries
-                        .into_iter()
-                        .map(|entry| Op::Delete(entry.key))
-                        .collect(),
-                    observers,
-                )?;
+                let deletions = entries.into_iter().map(|entry| Op::Delete(entry.key));
+                self.lose_values(deletions.collect(), observers)?;
             }
             ClusterOutput::DamageKey(prefix, random) => {
                 let mut entries = self.store.range(&Range::prefix(prefix.as_bytes()))?;
@@ -233,7 +228,12 @@ impl Simulation {
                 }
             }
             ClusterOutput::Store(call) => self.execute_store_call(call, observers)?,
-            ClusterOutput::StoreCrashed(kept) => self.crash_store(kept, observers)?,
+            ClusterOutput::StoreCrashed(kept) => {
+                let kept = self.truncate_store(kept, observers)?;
+                for observer in observers.iter_mut() {
+                    observer.on_store_crash(&self.cluster, &*self.store, kept);
+                }
+            }
             ClusterOutput::ConcurrentWrite(random) => self.write_concurrently(random, observers)?,
             ClusterOutput::Compact(revision) => self.store.compact(revision)?,
         }
@@ -347,20 +347,6 @@ impl Simulation {
         Ok(())
     }
 
-    /// Carries out a crash of the store, which loses the revisions after `kept` because they were
-    /// not synced yet.
-    fn crash_store(
-        &mut self,
-        kept: Revision,
-        observers: &mut [&mut dyn Observer],
-    ) -> Result<(), SimulationError> {
-        let kept = self.truncate_store(kept, observers)?;
-        for observer in observers.iter_mut() {
-            observer.on_store_crash(&self.cluster, &*self.store, kept);
-        }
-        Ok(())
-    }
-
     /// Discards all revisions after `kept`, and restarts the watch. Returns the last revision that
     /// is left.
     fn truncate_store(
@@ -406,31 +392,25 @@ impl Simulation {
         success: Vec<Op>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        let keys: Vec<_> = success
-            .iter()
-            .map(
-                |(Op::Put(key, _) | Op::Delete(key) | Op::Get(key) | Op::GetPrefix(key))| {
-                    key.clone()
-                },
-            )
-            .collect();
+        let key_of =
+            |(Op::Put(key, _) | Op::Delete(key) | Op::Get(key) | Op::GetPrefix(key)): &Op| {
+                key.clone()
+            };
+        let keys: Vec<_> = success.iter().map(key_of).collect();
         if keys.is_empty() {
             return Ok(());
         }
-        let revision = self
-            .store
-            .invoke(Transaction {
-                success,
-                ..Transaction::default()
-            })?
-            .revision;
+        let transaction = Transaction {
+            success,
+            ..Transaction::default()
+        };
+        let revision = self.store.invoke(transaction)?.revision;
         self.cluster.on_keys_lost();
         for observer in observers.iter_mut() {
             observer.on_writes_lost(&self.cluster, &*self.store);
             observer.on_values_lost(&self.cluster, &*self.store, &keys);
         }
-        let latency = self.cluster.scenario().network.store_latency;
-        let completed_at = self.cluster.complete_concurrent_write(latency, revision);
+        let completed_at = self.cluster.complete_concurrent_write(revision);
         self.deliver_watch_events(completed_at, None, observers)
     }
 
@@ -480,14 +460,13 @@ impl Simulation {
                 .map_or(time, |last| time.max(last.tick())),
             cause: WriteCause::default(),
         };
-        let latency = scenario.network.store_latency;
         let request = StoreRequest::Write(Box::new(write.clone()));
         let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Written { revision, .. } = reply {
             for observer in observers.iter_mut() {
                 observer.on_concurrent_write(&self.cluster, &*self.store, &write);
             }
-            let completed_at = self.cluster.complete_concurrent_write(latency, revision);
+            let completed_at = self.cluster.complete_concurrent_write(revision);
             self.deliver_watch_events(completed_at, None, observers)?;
         }
         Ok(())

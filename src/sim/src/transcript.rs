@@ -68,10 +68,10 @@ impl<'a> Transcript<'a> {
         }
     }
 
-    /// Prints an entry, if the filter selects it. `at` is the simulator's time of the event.
-    fn write(&mut self, cluster: &Cluster, at: ClusterTime, entry: &Entry) {
+    /// Prints an entry with the simulator's current time, if the filter selects it.
+    fn write(&mut self, cluster: &Cluster, entry: &Entry) {
         let filter = &self.filter;
-        let elapsed = at - cluster.started_at();
+        let elapsed = cluster.now() - cluster.started_at();
         if elapsed < filter.from
             || filter.until.is_some_and(|until| elapsed >= until)
             || (entry.is_routine && !filter.include_routine)
@@ -92,12 +92,12 @@ impl<'a> Transcript<'a> {
 impl Observer for Transcript<'_> {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         if let Some(entry) = event_entry(cluster, event) {
-            self.write(cluster, cluster.now(), &entry);
+            self.write(cluster, &entry);
         }
     }
 
     fn on_request(&mut self, cluster: &Cluster, _store: &dyn Metastorage, call: &StoreCall) {
-        self.write(cluster, cluster.now(), &request_entry(call));
+        self.write(cluster, &request_entry(call));
     }
 
     fn on_reply(&mut self, cluster: &Cluster, _store: &dyn Metastorage, reply: &StoreReply) {
@@ -110,7 +110,7 @@ impl Observer for Transcript<'_> {
             | StoreReply::Expired(_) => Entry::routine(Process::Store, text),
             _ => Entry::at(Process::Store, text),
         };
-        self.write(cluster, cluster.now(), &entry);
+        self.write(cluster, &entry);
     }
 
     fn send_requests(&mut self, cluster: &mut Cluster) {
@@ -118,26 +118,23 @@ impl Observer for Transcript<'_> {
             return;
         };
         for (node, guard) in self.guards.changes(cluster, group) {
-            self.write(
-                cluster,
-                cluster.now(),
-                &Entry::at(Process::Node(node), describe_guard(guard)),
-            );
+            let text = describe_guard(guard);
+            self.write(cluster, &Entry::at(Process::Node(node), text));
         }
     }
 
     fn on_decode_error(&mut self, cluster: &Cluster, reason: &RecordError) {
         let text = format!("watch event not readable ({reason}): stored leases read again");
-        self.write(cluster, cluster.now(), &Entry::at(Process::Store, text));
+        self.write(cluster, &Entry::at(Process::Store, text));
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         if let Some(entry) = cluster_event_entry(cluster, event) {
-            self.write(cluster, cluster.now(), &entry);
+            self.write(cluster, &entry);
         }
         if let ClusterEvent::LeasesApplied(index, _, update, changes) = event {
             for event in tracker_events(update.revision, changes) {
-                self.write(cluster, cluster.now(), &tracker_entry(*index, &event));
+                self.write(cluster, &tracker_entry(*index, &event));
             }
         }
     }
@@ -234,8 +231,11 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         Event::NodeLeaves { index, .. } if cluster.healed_at().is_none() => {
             Entry::at(Process::Node(*index), "announced its stop")
         }
-        Event::Watch { index, batch, .. } => {
-            let update = &batch.update;
+        Event::Watch {
+            index,
+            batch: update,
+            ..
+        } => {
             let text = format!(
                 "received revision {}: {} leases, {} changed{}",
                 update.revision,
@@ -266,7 +266,6 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         Event::Command { index, command, .. } => {
             Entry::at(Process::Driver(*index), format!("command: {command}"))
         }
-        Event::MemberChanged(_) => return None,
         Event::Upgraded {
             process,
             exchange_version,
@@ -274,6 +273,8 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             *process,
             format!("stopped for an upgrade to exchange version {exchange_version}"),
         ),
+        // The cluster skips operations that are due after `heal`, so don't print them.
+        Event::Operation(_) if cluster.healed_at().is_some() => return None,
         Event::Operation(index) => {
             let operation = cluster.scenario().operations.get(*index)?;
             let kind = if operation.action.is_fault() {
@@ -281,10 +282,6 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
             } else {
                 "operator"
             };
-            // The cluster skips operations that are due after `heal`, so don't print them.
-            if cluster.healed_at().is_some() {
-                return None;
-            }
             Entry::cluster(format!("{kind}: {operation}"))
         }
         Event::Connection(_)
@@ -295,6 +292,7 @@ fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
         | Event::NodeUp(_)
         | Event::NodeDown(_)
         | Event::NodeLeaves { .. }
+        | Event::MemberChanged(_)
         | Event::DriverUp(_)
         | Event::Resumed(_)
         | Event::FaultExpired
@@ -394,19 +392,13 @@ fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
     let groups: Vec<_> = inputs.iter().flat_map(replica::Input::groups).collect();
     let text = match inputs.first()? {
         replica::Input::Offered { offer, leader } => {
+            let lease = lease_name(offer.group, offer.start);
             let leader = leader.as_deref().unwrap_or("unknown");
-            format!(
-                "received offer: lease of {} from {}, replica leader {leader}{}",
-                offer.group,
-                format_time(offer.start),
-                if offer.force { ", forced" } else { "" }
-            )
+            let forced = if offer.force { ", forced" } else { "" };
+            format!("received offer: {lease}, replica leader {leader}{forced}")
         }
         replica::Input::CaughtUp(group, start) => {
-            format!(
-                "ready to answer offer: lease of {group} from {}",
-                format_time(*start)
-            )
+            format!("ready to answer offer: {}", lease_name(*group, *start))
         }
         replica::Input::Prepare(_) => format!("received Prepare for {} leases", groups.len()),
         replica::Input::Prepared(_) => format!("caught up with {} partitions", groups.len()),
@@ -506,12 +498,12 @@ fn describe_reply(reply: &StoreReply) -> String {
     }
 }
 
+fn lease_name(group: GroupId, start: HybridTimestamp) -> String {
+    format!("lease of {group} from {}", format_time(start))
+}
+
 fn describe_answer(answer: &LeaseGrantedResponse) -> String {
-    let lease = format!(
-        "lease of {} from {}",
-        answer.group,
-        format_time(answer.start)
-    );
+    let lease = lease_name(answer.group, answer.start);
     match &answer.decision {
         GrantDecision::Accepted => format!("{lease} accepted"),
         GrantDecision::Redirect(leader) => format!("{lease} declined, replica leader {leader}"),
@@ -524,13 +516,9 @@ fn tracker_entry(index: usize, event: &TrackerEvent) -> Entry {
         TrackerEvent::Elected { .. } => "ELECTED",
     };
     let lease = event.lease();
-    let group = lease.group;
-    let start = format_time(lease.start);
-    let text = format!(
-        "{kind} lease of {group} from {start}, holder {}",
-        lease.holder_name
-    );
-    Entry::at(Process::Node(index), text).with_groups(&[group])
+    let name = lease_name(lease.group, lease.start);
+    let text = format!("{kind} {name}, holder {}", lease.holder_name);
+    Entry::at(Process::Node(index), text).with_groups(&[lease.group])
 }
 
 /// Describes something that the cluster has reported to its observers. Returns `None` if the event
@@ -598,13 +586,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::SettingsChanged(values) => {
             Entry::cluster(RecordChange::Configure(values.clone()).to_string())
         }
-        ClusterEvent::Answered(..) | ClusterEvent::StrayDriverFollowed(_) => return None,
         ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
-        ClusterEvent::Ready(_)
-        | ClusterEvent::StopRequested(_)
-        | ClusterEvent::LongRequests(..)
-        | ClusterEvent::TimedRequests(..)
-        | ClusterEvent::NewGeneration => return None,
         ClusterEvent::Topology(index, topology)
             if !cluster.scenario().rules().nodes_watch_store =>
         {
@@ -626,7 +608,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             format!("adds {} ms to its machine's clock", added.millis()),
         ),
         ClusterEvent::LeasesApplied(index, _, update, _)
-            if cluster.nodes().get(*index)?.uses_push() =>
+            if cluster.nodes().get(*index)?.uses_push =>
         {
             Entry::routine(
                 Process::Node(*index),
@@ -634,14 +616,17 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             )
         }
         ClusterEvent::OfferReceived(index, offer) => {
-            let text = format!(
-                "received offer: lease of {} from {}",
-                offer.group,
-                format_time(offer.start)
-            );
+            let text = format!("received offer: {}", lease_name(offer.group, offer.start));
             Entry::at(Process::Node(*index), text).with_groups(&[offer.group])
         }
-        ClusterEvent::OperationExecuted(_)
+        ClusterEvent::Answered(..)
+        | ClusterEvent::StrayDriverFollowed(_)
+        | ClusterEvent::Ready(_)
+        | ClusterEvent::StopRequested(_)
+        | ClusterEvent::LongRequests(..)
+        | ClusterEvent::TimedRequests(..)
+        | ClusterEvent::NewGeneration
+        | ClusterEvent::OperationExecuted(_)
         | ClusterEvent::Outage(_)
         | ClusterEvent::Topology(..)
         | ClusterEvent::TermChanged(_)
@@ -760,8 +745,7 @@ pub(crate) fn short_id(id: NodeId) -> String {
 /// Returns the name of the running node that has this id. If that node has stopped or restarted
 /// since, returns a text with the shortened id instead.
 fn describe_node(cluster: &Cluster, id: NodeId) -> String {
-    let mut nodes = cluster.nodes().iter();
-    match nodes.find(|node| node.id() == Some(id)) {
+    match cluster.node_with_id(id) {
         Some(node) => node.name.to_string(),
         None => format!("a stopped node with id {}", short_id(id)),
     }

@@ -105,7 +105,7 @@ impl WorstMoments {
     /// Records the first lapse of a lease, if the last event has led to it. The cluster only counts
     /// lapses, so this looks for a running node that has stopped serving a partition.
     pub(crate) fn look_for_lapse(&mut self, cluster: &Cluster) {
-        if self.first_lapse.is_some() || cluster.serving().expiries() == 0 {
+        if self.first_lapse.is_some() || cluster.serving().expiries == 0 {
             return;
         }
         let is_running = |index: u16| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::time::{DurationExt, SignedDuration};
 use rand::RngExt;
+use strum::VariantArray;
 
 use crate::generator::Generator;
 use crate::swarm::settings::shortened;
@@ -58,9 +59,8 @@ impl Generator {
                     // have removed.
                     let count = names.nodes().len() as u32 + u32::from(action == Action::AddNode);
                     let number = self.rng.random_range(1..=count.max(1));
-                    operation.node = Some(name(ProcessSelector::One(Process::Node(
-                        number as usize - 1,
-                    ))));
+                    let node = Process::Node(number as usize - 1);
+                    operation.node = Some(name(ProcessSelector::One(node)));
                 }
                 // These commands go to the active driver. Commands to a standby are tested by the
                 // incident `racing_commands`.
@@ -76,8 +76,8 @@ impl Generator {
                 // Both ends of the link are drawn here, so `Parameter::To` has nothing left to do.
                 Parameter::From => {
                     let (from, to) = self.link_ends(scenario);
-                    operation.from = from.map(name);
-                    operation.to = to.map(name);
+                    operation.from = Some(name(from));
+                    operation.to = Some(name(to));
                 }
                 // One of 8 faults lasts so long that the cluster can't just wait for its end, but
                 // must recover while it goes on.
@@ -126,7 +126,7 @@ impl Generator {
                 Parameter::Version => {
                     operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max));
                 }
-                Parameter::Point => operation.point = self.one_of(&CrashPoint::ALL),
+                Parameter::Point => operation.point = self.one_of(CrashPoint::VARIANTS),
                 Parameter::To | Parameter::Partitions | Parameter::Table => {}
             }
         }
@@ -159,10 +159,7 @@ impl Generator {
 
     /// Draws `from` and `to` of a network fault. One end is a single process, and the other end is
     /// one or several processes.
-    fn link_ends(
-        &mut self,
-        scenario: &Scenario,
-    ) -> (Option<ProcessSelector>, Option<ProcessSelector>) {
+    fn link_ends(&mut self, scenario: &Scenario) -> (ProcessSelector, ProcessSelector) {
         let one = ProcessSelector::One(self.process(scenario, true));
         let other = match self.rng.random_range(0..6) {
             0 | 1 => ProcessSelector::All,
@@ -171,11 +168,10 @@ impl Generator {
             4 => ProcessSelector::One(Process::Store),
             _ => ProcessSelector::One(self.process(scenario, true)),
         };
-        let (from, to) = match self.rng.random_range(0..4) {
+        match self.rng.random_range(0..4) {
             0 => (other, one),
             _ => (one, other),
-        };
-        (Some(from), Some(to))
+        }
     }
 
     /// Draws the target of a fault that hits one driver. In half of all cases it is `None`, which

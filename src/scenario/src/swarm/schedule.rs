@@ -65,17 +65,13 @@ impl<'a> ScheduleBuilder<'a> {
     }
 
     pub(super) fn build(mut self) -> Vec<Operation> {
-        let Self {
-            scenario, swarm, ..
-        } = self;
+        let scenario = self.scenario;
+        let swarm = self.swarm;
         let alone = self
             .generator(Stream::LoneIncident)
             .draw_lone_incident(scenario, swarm);
-        if !alone.is_empty()
-            && alone
-                .iter()
-                .all(|operation| self.is_allowed(operation, &self.names))
-        {
+        let is_allowed = |operation| self.is_allowed(operation, &self.names);
+        if !alone.is_empty() && alone.iter().all(is_allowed) {
             return alone;
         }
 
@@ -145,9 +141,8 @@ impl<'a> ScheduleBuilder<'a> {
     /// Adds operations that don't depend on each other. Each kind is included with a probability of
     /// `percent`.
     fn add_independent_kinds(&mut self, percent: i32) {
-        let Self {
-            scenario, swarm, ..
-        } = *self;
+        let scenario = self.scenario;
+        let swarm = self.swarm;
         let mut kinds = Vec::new();
         for action in Action::ALL {
             if SPECIAL_KINDS.contains(action)
@@ -182,9 +177,8 @@ impl<'a> ScheduleBuilder<'a> {
 
     /// Adds the incidents of the seed. A routine incident replaces all operations so far.
     fn add_incidents(&mut self, bursts: &[Burst]) {
-        let Self {
-            scenario, swarm, ..
-        } = *self;
+        let scenario = self.scenario;
+        let swarm = self.swarm;
         let main = &mut self.main;
         // An incident begins early enough to show its effects before all faults end.
         let early = main.draw_early_time(swarm);
@@ -213,9 +207,8 @@ impl<'a> ScheduleBuilder<'a> {
     /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed
     /// must have.
     fn add_occasional_incidents(&mut self) {
-        let Self {
-            scenario, swarm, ..
-        } = *self;
+        let scenario = self.scenario;
+        let swarm = self.swarm;
         let mut generator = self.generator(Stream::RacingCommands);
         if generator.is_one_in(4) {
             let at = generator.draw_burst(swarm).at;
@@ -265,14 +258,13 @@ impl<'a> ScheduleBuilder<'a> {
             self.is_allowed(operation, &self.names)
                 || (may_add_nodes && self.is_allowed(operation, &names))
         });
-        for operation in &drawn {
-            if !drawn
+        let is_hidden = |freeze: &Operation| {
+            drawn
                 .iter()
-                .any(|other| may_hide_freeze(operation, other, &names))
-            {
-                self.operations.push(operation.clone());
-            }
-        }
+                .any(|other| may_hide_freeze(freeze, other, &names))
+        };
+        self.operations = drawn.clone();
+        self.operations.retain(|operation| !is_hidden(operation));
     }
 }
 
@@ -338,16 +330,12 @@ impl Generator {
         others: &[Operation],
     ) -> Vec<Operation> {
         use Action::*;
-        let has = |actions: &[Action]| {
-            scenario.has_any(actions)
-                || others
-                    .iter()
-                    .any(|operation| actions.contains(&operation.action))
-        };
         // Two faults rule out further changes. The error of a `wrong-clock` is sized so that nodes
         // can detect it with the original timings, and the incident with `recreate-cluster` changes
         // the timings itself.
-        let needs_first_timings = has(&[WrongClock, RecreateCluster]);
+        let mut all = scenario.operations.iter().chain(others);
+        let needs_first_timings =
+            all.any(|other| matches!(other.action, WrongClock | RecreateCluster));
         let is_drawn = swarm.always.contains(&ScaleTimings)
             || (swarm.draws("lease-interval") && self.is_one_in(4));
         if !is_drawn || needs_first_timings || swarm.single || swarm.without.contains(&ScaleTimings)

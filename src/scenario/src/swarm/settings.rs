@@ -108,10 +108,8 @@ impl Swarm {
         let network = &mut scenario.network;
         let detection = &mut scenario.failures.detection;
         match (self.draws("detection"), self.draws("network-delay")) {
-            (true, true) if !do_nodes_watch => {
-                *detection = network.max_delay.ceil_millis().max(*detection);
-            }
-            (true, false) => *detection = network.max_delay.ceil_millis().max(*detection),
+            (true, true) if do_nodes_watch => {}
+            (true, _) => *detection = network.max_delay.ceil_millis().max(*detection),
             (false, true) => {
                 network.max_delay = network.max_delay.min(*detection).max(network.min_delay);
             }
@@ -284,12 +282,7 @@ impl Generator {
     /// Lowers some of the limits that a small cluster would not reach. Each group of limits is
     /// drawn by itself.
     fn draw_limits(&mut self, scenario: &mut Scenario) {
-        let groups = scenario
-            .objects()
-            .values()
-            .map(|partitions| *partitions as usize)
-            .sum::<usize>()
-            .max(12);
+        let groups = scenario.group_count().max(12) as usize;
         let interval = scenario.timings.lease_interval;
         let default = FixedLimits::default();
         let limits = &mut scenario.limits;

@@ -144,12 +144,8 @@ impl BatchLog {
         {
             let size_record =
                 SizeRecord::from_entry(entry).map_err(|error| unreadable(entry, error))?;
-            self.batches.push(LoggedBatch::new(
-                cluster.now(),
-                &record,
-                entry,
-                &size_record,
-            )?);
+            let batch = LoggedBatch::new(cluster.now(), &record, entry, &size_record)?;
+            self.batches.push(batch);
             self.known_groups.extend(cluster.catalog().groups());
             self.has_missed_writes = true;
         }
@@ -216,12 +212,7 @@ impl BatchLog {
         event: &WatchEvent,
         counts: &CheckCounts,
     ) -> Result<Option<(BatchWrite, SizeRecord)>, CheckFailure> {
-        let puts = || {
-            event
-                .changes
-                .iter()
-                .filter_map(|change| change.entry.as_ref())
-        };
+        let puts = || event.changes.iter().flat_map(|change| &change.entry);
         let bytes: u64 = puts().map(|entry| entry_bytes(entry) as u64).sum();
         self.unrecorded_bytes += bytes;
         let Some(PendingWrite {
@@ -238,13 +229,8 @@ impl BatchLog {
             (record, entry, entry.map(SizeRecord::from_entry))
         else {
             let first = format!("a batch was stored at revision {revision}");
-            return check_failed(
-                Invariant::ExactSizes,
-                None,
-                first,
-                "it has no readable size record",
-            )
-            .map(|()| None);
+            let second = "it has no readable size record";
+            return check_failed(Invariant::ExactSizes, None, first, second).map(|()| None);
         };
         counts.count(Invariant::ExactSizes);
         let mut batch = LoggedBatch::new(cluster.now(), record, entry, &size_record)?;
@@ -264,42 +250,16 @@ impl BatchLog {
             .naive_bytes(&write.batch)
             .unwrap_or(size_record.naive_bytes);
         let format = batch.whole.map_or("delta", |whole| whole.format.name());
-        compare(
-            revision,
-            "time",
-            write.time.physical(),
-            size_record.time.millis(),
-        )?;
-        compare(
-            revision,
-            "leases",
-            write.batch.len() as u64,
-            size_record.leases,
-        )?;
+        let check = |field, actual: u64, recorded| compare(revision, field, actual, recorded);
+        check("time", write.time.physical(), size_record.time.millis())?;
+        check("leases", write.batch.len() as u64, size_record.leases)?;
         compare(revision, "format", format, &size_record.format)?;
-        compare(
-            revision,
-            "record_bytes",
-            record.value.len() as u64,
-            size_record.record_bytes,
-        )?;
-        compare(
-            revision,
-            "stored_bytes",
-            stored_bytes,
-            size_record.stored_bytes,
-        )?;
-        compare(
-            revision,
-            "naive_bytes",
-            naive_bytes,
-            size_record.naive_bytes,
-        )?;
-        let edits = self
-            .batches
-            .last()
-            .map_or(0, |last| last.edits_since_snapshot)
-            + write.changed.len();
+        let record_bytes = record.value.len() as u64;
+        check("record_bytes", record_bytes, size_record.record_bytes)?;
+        check("stored_bytes", stored_bytes, size_record.stored_bytes)?;
+        check("naive_bytes", naive_bytes, size_record.naive_bytes)?;
+        let last = self.batches.last();
+        let edits = last.map_or(0, |last| last.edits_since_snapshot) + write.changed.len();
         if batch.whole.is_none() {
             batch.edits_since_snapshot = edits;
         }
@@ -364,15 +324,9 @@ impl BatchLog {
         } else {
             found.first_grants
         };
-        let for_tables = size_record
-            .changed_for_tables
-            .clamp(at_least, found.changed - found.holder_changes);
-        compare(
-            revision,
-            "changed_for_tables",
-            for_tables,
-            size_record.changed_for_tables,
-        )?;
+        let recorded = size_record.changed_for_tables;
+        let for_tables = recorded.clamp(at_least, found.changed - found.holder_changes);
+        compare(revision, "changed_for_tables", for_tables, recorded)?;
         for (cause, applies) in [
             ("renewal", found.has_prolongation),
             ("grant", found.has_grant),
@@ -419,17 +373,14 @@ impl BatchLog {
                 self.known_groups.insert(group);
             }
         }
-        found.has_prolongation = before
-            .rows()
-            .iter()
-            .filter(|old| old.is_accepted())
-            .any(|old| {
-                after.get(old.group()).is_some_and(|new| {
-                    new.start() == old.start()
-                        && new.expiration(after.common_expiration())
-                            > old.expiration(before.common_expiration())
-                })
-            });
+        let mut accepted = before.rows().iter().filter(|old| old.is_accepted());
+        found.has_prolongation = accepted.any(|old| {
+            after.get(old.group()).is_some_and(|new| {
+                new.start() == old.start()
+                    && new.expiration(after.common_expiration())
+                        > old.expiration(before.common_expiration())
+            })
+        });
         found
     }
 

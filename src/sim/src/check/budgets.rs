@@ -102,11 +102,7 @@ pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
 impl Budgets {
     /// The budgets for the initial settings and tables of a scenario, without injected delays.
     pub fn of(scenario: &Scenario) -> Self {
-        let groups = scenario
-            .objects()
-            .values()
-            .map(|partitions| u64::from(*partitions))
-            .sum();
+        let groups = scenario.group_count();
         Self::new(scenario, groups, Duration::ZERO, Duration::ZERO)
     }
 
@@ -286,14 +282,7 @@ mod tests {
             [28, 514, 1_586, 7_278, 14_682, 24_682]
         );
         assert!(budgets.can_renew_in_takeover);
-        assert!(
-            Budgets::new(
-                &Scenario::default(),
-                1,
-                Duration::from_millis(1_500),
-                Duration::ZERO
-            )
-            .can_renew
-        );
+        let store_delay = Duration::from_millis(1_500);
+        assert!(Budgets::new(&Scenario::default(), 1, store_delay, Duration::ZERO).can_renew);
     }
 }

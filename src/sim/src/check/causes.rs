@@ -120,11 +120,8 @@ impl CauseCheck {
             EventKind::Changed => (write.changed.len(), "have changed"),
             _ if !is_exhaustive(self.batches_with_events, batch.len()) => return None,
             EventKind::Offered => {
-                let rows = batch.rows().iter();
-                (
-                    rows.filter(|row| !row.is_accepted()).count(),
-                    "are not accepted",
-                )
+                let offers = batch.rows().iter().filter(|row| !row.is_accepted());
+                (offers.count(), "are not accepted")
             }
             EventKind::NotRenewed => (count_not_renewed(batch), "expire before the others"),
         };

@@ -27,7 +27,7 @@ use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::tracker::{Primary, primary, route};
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica::{self, Replica};
-use leasehold_scenario::{Action, Process, ProcessSelector};
+use leasehold_scenario::{Action, Operation, Process, ProcessSelector};
 
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
@@ -131,18 +131,16 @@ enum CheckedGroups {
 impl ClientCheck {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let scenario = cluster.scenario();
-        let mut wrong = scenario
-            .operations
-            .iter()
-            .filter(|operation| operation.action == Action::WrongClock);
-        let hits_several = |target| {
-            !matches!(
-                scenario.all_process_names().select_or_all(target),
-                ProcessSelector::One(_)
-            )
+        let misleads_several = |operation: &Operation| {
+            let target = operation.target.as_deref();
+            operation.action == Action::WrongClock
+                && !matches!(
+                    scenario.all_process_names().select_or_all(target),
+                    ProcessSelector::One(_)
+                )
         };
         Self {
-            cluster_time_may_lag: wrong.any(|operation| hits_several(operation.target.as_deref()))
+            cluster_time_may_lag: scenario.operations.iter().any(misleads_several)
                 || scenario.has_any(&[Action::FreezeDriver]),
             ..Self::default()
         }
@@ -281,12 +279,8 @@ impl ClientCheck {
                 // in a large cluster, the checker does not request a new guard after each renewal.
                 // See the test
                 // `checker_detects_two_servers_of_a_group_when_clocks_exceed_the_skew`.
-                let previous = self
-                    .registers
-                    .get(&group)
-                    .map(|register| register.node)
-                    .filter(|other| *other != node);
-                if let Some(previous) = previous
+                if let Some(previous) = self.registers.get(&group).map(|register| register.node)
+                    && previous != node
                     && let Some(guard) = cluster.request(previous, group)
                 {
                     self.write(cluster, previous, (group, guard), ClusterTime::ZERO, counts)?;
@@ -371,10 +365,8 @@ impl ClientCheck {
         kept_until: ClusterTime,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (now, Some(id)) = (
-            cluster.now(),
-            cluster.nodes().get(index).and_then(|node| node.id()),
-        ) else {
+        let now = cluster.now();
+        let Some(id) = cluster.nodes().get(index).and_then(|node| node.id()) else {
             return Ok(());
         };
         self.check_right_to_serve(cluster, (index, id), (group, guard), counts)?;
@@ -389,11 +381,8 @@ impl ClientCheck {
             kept_until: kept_until.min(guard.deadline),
         };
         if kept_until > now {
-            self.node_views.entry(index).or_default().requests.push((
-                group,
-                guard.token,
-                kept_until,
-            ));
+            let view = self.node_views.entry(index).or_default();
+            view.requests.push((group, guard.token, kept_until));
         }
         let register = self.registers.get_or_insert_with(group, || new);
         let old = mem::replace(register, new);
@@ -524,11 +513,7 @@ impl ClientCheck {
     ) -> CheckResult {
         let view = self.node_views.entry(index).or_default();
         view.done_until = Some(until);
-        let Some((replica, _)) = cluster
-            .nodes()
-            .get(index)
-            .and_then(|node| node.replica(cluster.now()))
-        else {
+        let Some((replica, _)) = cluster.replica(index) else {
             return Ok(());
         };
         counts.count(Invariant::FinalDone);
@@ -620,10 +605,7 @@ impl ClientCheck {
                 ),
             );
         }
-        let replica = cluster
-            .nodes()
-            .get(index)
-            .and_then(|node| node.replica(cluster.now()));
+        let replica = cluster.replica(index);
         replica.map_or(Ok(()), |(replica, physical)| {
             check_start_and_route(replica, group, physical, counts)
         })
@@ -637,7 +619,7 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
     let Some(stored) = cluster.watched_batch() else {
         return Ok(());
     };
-    let batch = &stored.update.batch;
+    let batch = &stored.batch;
     let skew = cluster.scenario().timings.max_skew;
     let now = cluster.now();
     let at = HybridTimestamp::from_time(now);

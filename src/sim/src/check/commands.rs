@@ -13,7 +13,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::{
@@ -23,7 +22,6 @@ use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
 use leasehold_metadata::catalog::tables::{Objects, Tables};
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_scenario::Process;
 
@@ -64,8 +62,6 @@ pub(crate) struct CommandCheck {
     absent: BTreeSet<NodeName>,
     /// The versions of which a driver has warned that it may undo their commands.
     given_up: BTreeSet<RecordVersion>,
-    /// Whether the request that the store is executing writes the cluster record.
-    is_swap: bool,
     /// The time from which the checker measures how long a driver has had an outdated cluster
     /// record. It is reset whenever all working drivers have the stored version, and whenever a
     /// command arrives.
@@ -134,20 +130,13 @@ impl ExpectedContents {
 impl CommandCheck {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let version = cluster.catalog().record().version();
-        let tables = cluster.catalog().tables().clone();
+        let expected = ExpectedContents {
+            tables: cluster.catalog().tables().clone(),
+            ..ExpectedContents::default()
+        };
         Self {
-            last_table: tables.last_id,
-            versions: [(
-                version,
-                (
-                    None,
-                    ExpectedContents {
-                        tables,
-                        ..ExpectedContents::default()
-                    },
-                ),
-            )]
-            .into(),
+            last_table: expected.tables.last_id,
+            versions: [(version, (None, expected))].into(),
             stored: Some(version),
             generation: cluster.catalog().record().identity.generation,
             ..Self::default()
@@ -158,6 +147,12 @@ impl CommandCheck {
     /// version.
     fn ancestry(&self, version: Option<RecordVersion>) -> impl Iterator<Item = RecordVersion> {
         std::iter::successors(version, |version| self.versions.get(version)?.0)
+    }
+
+    /// Whether a command has made this version of the cluster record, or a recent predecessor.
+    fn has_command(&self, version: Option<RecordVersion>, id: CommandId) -> bool {
+        let mut recent = self.ancestry(version).take(SEARCHED_VERSIONS);
+        recent.any(|version| version.command == id)
     }
 
     /// Whether the cluster record `version` results from the version `other` by one or more
@@ -194,13 +189,10 @@ impl CommandCheck {
     fn check_drivers(&mut self, cluster: &Cluster, fault_model: &FaultModel) -> CheckResult {
         let mut differing = None;
         for (index, driver) in cluster.drivers().iter().enumerate() {
-            let Some(record) = driver
-                .running
-                .as_ref()
-                .map(|driver| driver.catalog().record())
-            else {
+            let Some(running) = &driver.running else {
                 continue;
             };
+            let record = running.catalog().record();
             let version = record.version();
             let last_table = record.tables.last_id;
             let known = DriverRecord {
@@ -256,21 +248,13 @@ impl CommandCheck {
         self.given_up.insert(version);
     }
 
-    pub(crate) fn on_request(&mut self, call: &StoreCall) {
-        self.is_swap = matches!(call.request, StoreRequest::SwapRecord(_));
-    }
-
-    /// If the store has just committed a cluster record, checks that it follows from the previous
+    /// Checks that the cluster record which the store has just committed follows from the previous
     /// one and from the commands.
-    pub(crate) fn on_reply(
+    pub(crate) fn on_record(
         &mut self,
         store: &dyn Metastorage,
-        reply: &StoreReply,
         counts: &CheckCounts,
     ) -> CheckResult {
-        if !self.is_swap || !matches!(reply, StoreReply::Committed(_)) {
-            return Ok(());
-        }
         counts.count(Invariant::CommandsKept);
         let Some(record) = read(store)? else {
             return failed("a record was stored", "it can't be read");
@@ -300,11 +284,7 @@ impl CommandCheck {
                     "the next version has no command, or a failed command",
                 );
             };
-            if self
-                .ancestry(previous)
-                .take(SEARCHED_VERSIONS)
-                .any(|known| known.command == version.command)
-            {
+            if self.has_command(previous, version.command) {
                 return failed(format!("`{change}` was stored"), "it was applied again");
             }
             let mut expected = expected.clone();
@@ -386,15 +366,11 @@ impl CommandCheck {
             return Ok(());
         }
         // A failed command must not take effect later either. Once it is removed from `commands`,
-        // `on_reply` reports a violation if a driver stores a cluster record that results from it.
+        // `on_record` reports a violation if a driver stores a cluster record that results from it.
         let Some(change) = self.commands.remove(&id) else {
             return Ok(());
         };
-        if self
-            .ancestry(self.stored)
-            .take(SEARCHED_VERSIONS)
-            .any(|version| version.command == id)
-        {
+        if self.has_command(self.stored, id) {
             return failed(
                 format!("`{change}` was stored"),
                 format!("it has failed: {error}"),

@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MICROSECOND};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -129,14 +130,12 @@ impl DowntimeCheck {
             let is_cut_off_from_active = faults.links.iter().any(|(driver, _)| {
                 *driver == fault_model.active || cluster.drivers()[*driver].is_active()
             });
+            let reconnected_at = now + budgets.reconnect + budgets.detection;
             if is_cut_off_from_active || faults.is_paused || !is_driver_undisturbed {
-                downtime.known_up_at = downtime
-                    .known_up_at
-                    .max(now + budgets.reconnect + budgets.detection);
+                downtime.known_up_at = downtime.known_up_at.max(reconnected_at);
             } else if node.id().is_none() || !faults.works_with(fault_model.active) {
-                downtime.known_up_at = downtime
-                    .known_up_at
-                    .max(now + budgets.detection + 4 * budgets.request);
+                let noticed_at = now + budgets.detection + 4 * budgets.request;
+                downtime.known_up_at = downtime.known_up_at.max(noticed_at);
             }
             if now <= downtime.known_up_at {
                 // `drift` is added because the driver measures the downtime with a clock that can
@@ -155,9 +154,7 @@ impl DowntimeCheck {
                 && is_counting
                 && !is_driver_paused
             {
-                downtime
-                    .known_down_since
-                    .get_or_insert(now + budgets.reconnect + budgets.detection);
+                downtime.known_down_since.get_or_insert(reconnected_at);
             } else {
                 downtime.known_down_since = None;
             }
@@ -251,10 +248,8 @@ impl DowntimeCheck {
         // possible if more nodes are down than a partition has replicas, so `down` counts the nodes
         // that are possibly down. See the test
         // `last_replica_is_handed_on_at_a_stop_also_past_dead_nodes`.
-        let members = catalog
-            .nodes()
-            .iter()
-            .filter_map(|name| self.nodes.get(cluster.node(name)?.index));
+        let of = |name: &NodeName| self.nodes.get(cluster.node(name)?.index);
+        let members = catalog.nodes().iter().filter_map(of);
         let down = members
             .filter(|downtime| !downtime.at_most.is_zero())
             .count();
@@ -265,21 +260,10 @@ impl DowntimeCheck {
             && is_affected
             && catalog.groups().any(|group| {
                 let assignment = catalog.assignment(group);
-                let of = |name| {
-                    cluster
-                        .node(name)
-                        .and_then(|node| self.nodes.get(node.index))
-                };
-                let mut voters = assignment
-                    .stable
-                    .iter()
-                    .filter(|replica| replica.is_voter)
-                    .filter_map(|replica| of(&replica.name));
-                let mut all = assignment
-                    .stable
-                    .iter()
-                    .chain(assignment.pending.iter())
-                    .filter_map(|replica| of(&replica.name));
+                let voters = assignment.stable.iter().filter(|replica| replica.is_voter);
+                let all = assignment.stable.iter().chain(assignment.pending.iter());
+                let mut voters = voters.filter_map(|replica| of(&replica.name));
+                let mut all = all.filter_map(|replica| of(&replica.name));
                 voters.all(|downtime| !downtime.at_most.is_zero())
                     && all.any(|downtime| downtime.is_stopping)
             })

@@ -301,7 +301,7 @@ impl<'a> FaultScan<'a> {
         let health = if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused()
         {
             Down
-        } else if node.uses_push() {
+        } else if node.uses_push {
             Working
         } else if now < node.silent_until {
             // With the fault `leave-node`, the node runs, but Ignite's membership service gets no
@@ -314,7 +314,7 @@ impl<'a> FaultScan<'a> {
             self.link(process, Process::Store, true).min(Blocked)
         };
         let links = (0..self.cluster.drivers().len()).map(|driver| {
-            let health = self.link(process, Process::Driver(driver), node.uses_push());
+            let health = self.link(process, Process::Driver(driver), node.uses_push);
             (driver, health)
         });
         NodeFaults {

@@ -165,14 +165,12 @@ impl LeadershipCheck {
             (DriverRequest::Takeover(heartbeat), _) => {
                 self.takeovers.push((revision, driver));
                 self.heartbeat = None;
-                self.early_takeover =
-                    self.heartbeat_at
-                        .filter(|_| heartbeat.is_none())
-                        .map(|heartbeat_at| EarlyTakeover {
-                            driver,
-                            epoch: revision,
-                            heartbeat_at,
-                        });
+                let unawaited = self.heartbeat_at.filter(|_| heartbeat.is_none());
+                self.early_takeover = unawaited.map(|heartbeat_at| EarlyTakeover {
+                    driver,
+                    epoch: revision,
+                    heartbeat_at,
+                });
                 // Checks that the standby has waited for the takeover time, with two exceptions.
                 // First, the last heartbeat that it saw can have a revision which a restored store
                 // has used again. The standby then can't tell a new heartbeat from that one, and
@@ -215,10 +213,7 @@ impl LeadershipCheck {
                 if is_new {
                     self.latest_batch_times.insert((driver, takeover), time);
                 }
-                if let Some(heartbeat) = self
-                    .heartbeat
-                    .filter(|heartbeat| is_new && *heartbeat > time)
-                {
+                if is_new && let Some(heartbeat) = self.heartbeat.filter(|at| *at > time) {
                     let first = format!(
                         "a heartbeat said that all batches before {} were stored",
                         format_time(heartbeat)

@@ -23,9 +23,10 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_scenario::{Action, Operation, Parameter};
 
-use crate::check::availability::{GroupOutage, replicas_of};
+use crate::check::availability::GroupOutage;
 use crate::check::fault_model::FaultModel;
 use crate::check::faults::NodeFaults;
+use crate::check::quiet::{has_successor, max_waves, movable_lease};
 use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
@@ -95,13 +96,11 @@ impl LivenessCheck {
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
-                let is_lasting = operation.action.takes(Parameter::For);
-                let length = if is_lasting {
-                    operation.duration()
-                } else {
-                    Duration::ZERO
-                };
-                self.restart_budget_at(now + length);
+                let length = operation
+                    .action
+                    .takes(Parameter::For)
+                    .then(|| operation.duration());
+                self.restart_budget_at(now + length.unwrap_or_default());
             }
             // A driver that becomes active must first wait until any leases that the store may have
             // lost have expired, so the budget starts again. But if only the store has faults,
@@ -181,22 +180,13 @@ impl LivenessCheck {
             }
         }
 
-        // A drain may take one budget for each of its waves. One more budget is added, because a
-        // wave of other moves can have begun just before the drain, and must end first.
-        let waves = 1 + cluster
-            .group_count()
-            .div_ceil(cluster.scenario().limits.wave_moves as u64);
-        if now <= self.budget_start + budget.times(waves) {
+        // A drain may take one budget for each of its waves.
+        if now <= self.budget_start + budget.times(max_waves(cluster)) {
             return Ok(());
         }
         for name in cluster.member_states().draining() {
             counts.count(Invariant::DrainsEnd);
-            let running = cluster.node(&name).filter(|node| !node.is_paused());
-            let Some((replica, time)) = running.and_then(|node| node.replica(now)) else {
-                continue;
-            };
-            let mut served = replica.served_rows(time).map(|row| row.group());
-            if let Some(group) = served.find(|group| has_successor(cluster, fault_model, *group)) {
+            if let Some(group) = movable_lease(cluster, fault_model, &name) {
                 let kept = format!("the draining {name} still serves {group}");
                 return self.fail(Invariant::DrainsEnd, group, kept);
             }
@@ -211,12 +201,4 @@ impl LivenessCheck {
         );
         check_failed(invariant, Some(group), steady, what)
     }
-}
-
-/// Whether some node could take the lease of a partition: it has a replica, has no fault, and is
-/// not draining.
-fn has_successor(cluster: &Cluster, fault_model: &FaultModel, group: GroupId) -> bool {
-    replicas_of(cluster, group)
-        .into_iter()
-        .any(|index| fault_model.can_take_leases(cluster, index))
 }

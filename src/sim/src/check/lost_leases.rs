@@ -29,6 +29,7 @@ use leasehold_metadata::records::request::{BatchWrite, StoreRequest};
 use leasehold_scenario::{Action, Process};
 
 use crate::check::fault_model::FaultModel;
+use crate::check::messages::MessageLog;
 use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::transcript::format_clock;
@@ -57,8 +58,6 @@ pub(crate) struct LostLeaseCheck {
     early_leases: BTreeMap<LeaseId, String>,
     /// When a batch with a newly accepted lease was last stored.
     published_at: ClusterTime,
-    /// Each node's last Done message: it has stopped using the leases that expire up to this time.
-    done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The stored takeovers, heartbeats and batches of one driver process.
@@ -119,11 +118,7 @@ struct ShortGap {
 impl ShortGap {
     /// Whether it is possible that another driver has renewed this partition's lease during the
     /// acknowledgement gap, and that the holder still serves under that renewal.
-    fn may_have_prolonged(
-        &self,
-        group: GroupId,
-        done_until: &BTreeMap<NodeId, HybridTimestamp>,
-    ) -> bool {
+    fn may_have_prolonged(&self, group: GroupId, log: &MessageLog) -> bool {
         let Some(batch) = &self.leases else {
             return false;
         };
@@ -133,7 +128,7 @@ impl ShortGap {
             // A denied lease can still have been renewed, because the store can lose the denial
             // before another driver reads the lease. A renewal is harmless only if the holder has
             // also sent Done for the lease. See the scenario `deleted-denial`.
-            let is_released = !row.is_prolongable() && done_until.get(&holder) >= Some(&expiration);
+            let is_released = !row.is_prolongable() && log.is_done(holder, expiration);
             row.is_accepted()
                 && !is_released
                 && expiration.time() > self.lost_from
@@ -219,10 +214,6 @@ impl LostLeaseCheck {
         }
     }
 
-    pub(crate) fn on_done(&mut self, node: NodeId, until: HybridTimestamp) {
-        self.done_until.insert(node, until);
-    }
-
     pub(crate) fn on_driver_down(&mut self, index: usize) {
         self.drivers.remove(&index);
     }
@@ -284,6 +275,7 @@ impl LostLeaseCheck {
         cluster: &Cluster,
         call: &StoreCall,
         longest: &Timings,
+        log: &MessageLog,
         counts: &CheckCounts,
     ) {
         // The driver has restarted since it sent this request, so the request says nothing about
@@ -333,7 +325,7 @@ impl LostLeaseCheck {
                 format!("unknown processes may hold leases until {until}")
             } else if let Some(gap) = gaps
                 .iter()
-                .find(|gap| gap.may_have_prolonged(lease.group, &self.done_until))
+                .find(|gap| gap.may_have_prolonged(lease.group, log))
             {
                 format!(
                     "another driver may have prolonged the previous lease before {}, and its \
@@ -375,11 +367,8 @@ impl LostLeaseCheck {
             return Ok(());
         };
         counts.count(Invariant::EpochConfirmed);
-        let DriverWrites {
-            stored_at,
-            acknowledged_at,
-            ..
-        } = writes;
+        let stored_at = writes.stored_at;
+        let acknowledged_at = writes.acknowledged_at;
         let (event, moment, claim) = if believed.sent_at > stored_at.local {
             ("stored", stored_at, believed.sent_at)
         } else if believed.answered_at > stored_at.local.max(acknowledged_at.local) {
@@ -412,11 +401,8 @@ impl LostLeaseCheck {
         time: HybridTimestamp,
         changes: &LeaseChanges,
     ) -> CheckResult {
-        for gap in self
-            .drivers
-            .values_mut()
-            .flat_map(|driver| &mut driver.short_gaps)
-        {
+        let drivers = self.drivers.values_mut();
+        for gap in drivers.flat_map(|driver| &mut driver.short_gaps) {
             if time.time() > gap.lost_until {
                 gap.updated_nodes.insert(node);
             }

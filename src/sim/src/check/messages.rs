@@ -123,12 +123,9 @@ impl MessageLog {
             }
             ClusterEvent::OfferReceived(index, offer) => self.on_offer(*index, offer),
             ClusterEvent::Ready(ready) => {
-                let node = cluster
-                    .nodes()
-                    .iter()
-                    .find(|node| node.id() == Some(ready.node));
-                self.names
-                    .extend(node.map(|node| (ready.node, node.name.clone())));
+                if let Some(node) = cluster.node_with_id(ready.node) {
+                    self.names.insert(ready.node, node.name.clone());
+                }
                 for lease in ready.leases.iter() {
                     let known = self.ready.get_or_insert_with(lease.group, Vec::new);
                     insert_latest(known, (lease.start, ready.node));
@@ -231,9 +228,10 @@ impl MessageLog {
         ready.filter_map(|(start, node)| (*start == lease.start).then_some(*node))
     }
 
-    /// Whether the holder has reported, with a Done message, that it has stopped using this lease.
-    pub(crate) fn is_done(&self, lease: &Lease) -> bool {
-        self.done_until.get(&lease.holder_id) >= Some(&lease.expiration)
+    /// Whether a holder has reported, with a Done message, that it has stopped using its leases
+    /// with this expiration.
+    pub(crate) fn is_done(&self, holder: NodeId, expiration: HybridTimestamp) -> bool {
+        self.done_until.get(&holder) >= Some(&expiration)
     }
 
     /// Whether the holder has asked the driver not to renew this lease.

@@ -63,14 +63,12 @@ mod transitions;
 mod violation;
 mod write_volume;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::diff::LeaseUpdate;
-use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::request::{BatchWrite, RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
@@ -92,7 +90,7 @@ use crate::check::liveness::LivenessCheck;
 use crate::check::lost_leases::LostLeaseCheck;
 use crate::check::messages::MessageLog;
 use crate::check::outage_log::OutageLogCheck;
-use crate::check::quiet::QuietCheck;
+use crate::check::quiet::{QuietCheck, check_renewal, check_takeover};
 use crate::check::replicas::ReplicaCheck;
 use crate::check::served_count::ServedCountCheck;
 use crate::check::single_fault::SingleFaultCheck;
@@ -171,7 +169,9 @@ pub struct Checker {
     /// the store must not lose any write up to this revision.
     acknowledged: Revision,
     leadership: LeadershipCheck,
-    request: Option<RunningRequest>,
+    /// The takeover, heartbeat, batch or cluster record that the store is executing. The checker
+    /// keeps it until the reply shows whether it was stored.
+    call: Option<StoreCall>,
     quiet: QuietCheck,
     replicas: ReplicaCheck,
     commands: CommandCheck,
@@ -194,26 +194,8 @@ pub struct Checker {
     next_audit: Option<Duration>,
     /// Whether the current event is `Event::SafeTime`, at which the periodic checks run.
     is_sample: bool,
-    new_record: Option<NewRecord>,
     counts: CheckCounts,
     violation: Option<Violation>,
-}
-
-/// A cluster record that a driver has asked the store to write. The checker keeps it until the
-/// reply shows whether it was stored.
-#[derive(Debug)]
-struct NewRecord {
-    /// The index of the driver that has sent the request.
-    driver: usize,
-    catalog: Arc<Catalog>,
-}
-
-/// A takeover, heartbeat or batch that the store is executing. The checker keeps it until the reply
-/// shows whether it was stored.
-#[derive(Debug)]
-struct RunningRequest {
-    call: StoreCall,
-    request: DriverRequest,
 }
 
 impl Checker {
@@ -296,13 +278,10 @@ impl Checker {
     /// results. During a run, the checker calls this itself at growing intervals. Call it once more
     /// at the end of the run.
     pub fn audit(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
-        let result = self.history.audit(
-            cluster,
-            store,
-            self.batch_log.batches(),
-            &self.fault_model,
-            &self.counts,
-        );
+        let batches = self.batch_log.batches();
+        let result = self
+            .history
+            .audit(cluster, store, batches, &self.fault_model, &self.counts);
         self.record(cluster, result);
         let result = self.outage_log.audit(cluster, store, &self.fault_model);
         self.record(cluster, result);
@@ -446,13 +425,10 @@ impl Checker {
                 let received = self
                     .store_model
                     .check_received(cluster, *index, *id, update, counts);
-                received.and(awaited).and(self.tracker_log.on_changes(
-                    cluster,
-                    node,
-                    update.revision,
-                    changes,
-                    counts,
-                ))
+                let ordered =
+                    self.tracker_log
+                        .on_changes(cluster, node, update.revision, changes, counts);
+                received.and(awaited).and(ordered)
             }
             ClusterEvent::Driver(driver, DriverEvent::BatchStored { revision, .. }) => {
                 self.store_model.on_acknowledged(*driver, *revision)
@@ -484,8 +460,7 @@ impl Checker {
                     format!("the connection of {node} has failed: {error}"),
                 )
             }
-            ClusterEvent::Done(node, id, until) => {
-                self.lost_leases.on_done(*id, *until);
+            ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
             }
             ClusterEvent::TimedRequests(node, guards) => {
@@ -498,6 +473,37 @@ impl Checker {
             }),
             _ => Ok(()),
         }
+    }
+
+    /// Checks a request that the store has committed at `revision`, if it is a takeover, a
+    /// heartbeat or a batch.
+    fn check_committed(
+        &mut self,
+        cluster: &Cluster,
+        call: &StoreCall,
+        revision: Revision,
+    ) -> CheckResult {
+        let Some(request) = DriverRequest::of(call) else {
+            return Ok(());
+        };
+        let driver = call.driver;
+        let counts = &self.counts;
+        let model = &mut self.fault_model;
+        self.lost_leases
+            .on_committed(cluster, call, &model.timings, &self.message_log, counts);
+        let skew = model.timings.max_skew;
+        let mut result =
+            self.leadership
+                .on_committed(cluster, (driver, request), revision, skew, counts);
+        if matches!(request, DriverRequest::Takeover(_)) {
+            // When a paused process resumes, that can cause a takeover before the next periodic
+            // event has updated the checker's list of faults (`fault_model`). Without this
+            // update, the checker would report a takeover in a cluster without faults.
+            model.update_faults(cluster);
+            result = result.and(check_takeover(cluster, driver, model, counts));
+        }
+        model.on_driver_write(cluster, driver);
+        result
     }
 
     /// Keeps a failed check as the run's violation, unless there is an earlier violation or the
@@ -560,19 +566,9 @@ impl Observer for Checker {
     fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
         let result = self.store_model.on_request(store, call);
         self.record(cluster, result);
-        self.commands.on_request(call);
         self.fault_model.on_request(cluster, call);
-        self.new_record = match &call.request {
-            StoreRequest::SwapRecord(RecordSwap { new, .. }) => Some(NewRecord {
-                driver: call.driver,
-                catalog: new.clone(),
-            }),
-            _ => None,
-        };
-        self.request = DriverRequest::of(call).map(|request| RunningRequest {
-            call: call.clone(),
-            request,
-        });
+        let is_swap = matches!(call.request, StoreRequest::SwapRecord(_));
+        self.call = (is_swap || DriverRequest::of(call).is_some()).then(|| call.clone());
         self.outage_log.on_request(&call.request);
         if let StoreRequest::Read = call.request {
             self.clocks.on_read(cluster, call.driver);
@@ -588,22 +584,15 @@ impl Observer for Checker {
             self.record(cluster, result);
         }
         if let StoreRequest::Write(write) = &call.request {
-            let result = check_physical_time(
-                cluster,
-                call,
-                write,
-                &self.fault_model.timings,
-                &self.counts,
-            );
+            let longest = &self.fault_model.timings;
+            let result = check_physical_time(cluster, call, write, longest, &self.counts);
             self.record(cluster, result);
             self.batch_log.on_write(write, true);
             let result = self
                 .write_volume
                 .on_write(cluster, write, &self.fault_model);
             self.record(cluster, result);
-            let result = self
-                .quiet
-                .on_write(cluster, call, write, &self.fault_model, &self.counts);
+            let result = check_renewal(cluster, call, write, &self.fault_model, &self.counts);
             self.record(cluster, result);
         }
     }
@@ -612,45 +601,24 @@ impl Observer for Checker {
         if !matches!(reply, StoreReply::Written { .. }) {
             self.batch_log.on_refused();
         }
-        if let (Some(new), StoreReply::Committed(_)) = (self.new_record.take(), reply) {
-            let result =
-                self.replicas
-                    .on_record(cluster, new.driver, &new.catalog, &self.fault_model);
+        let call = self.call.take();
+        if let (Some(call), StoreReply::Committed(_)) = (&call, reply)
+            && let StoreRequest::SwapRecord(RecordSwap { new, .. }) = &call.request
+        {
+            let result = self
+                .replicas
+                .on_record(cluster, call.driver, new, &self.fault_model);
+            self.record(cluster, result);
+            let result = self.commands.on_record(store, &self.counts);
             self.record(cluster, result);
         }
-        let result = self.commands.on_reply(store, reply, &self.counts);
-        self.record(cluster, result);
         let result = self.store_model.on_reply(store, reply, &self.counts);
         self.record(cluster, result);
-        if let (
-            Some(RunningRequest { call, request }),
-            StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
-        ) = (self.request.take(), reply)
+        if let Some(call) = call
+            && let StoreReply::Committed(revision) | StoreReply::Written { revision, .. } = reply
         {
-            let driver = call.driver;
-            self.lost_leases
-                .on_committed(cluster, &call, &self.fault_model.timings, &self.counts);
-            let mut result = self.leadership.on_committed(
-                cluster,
-                (driver, request),
-                *revision,
-                self.fault_model.timings.max_skew,
-                &self.counts,
-            );
-            if matches!(request, DriverRequest::Takeover(_)) {
-                // When a paused process resumes, that can cause a takeover before the next periodic
-                // event has updated the checker's list of faults (`fault_model`). Without this
-                // update, the checker would report a takeover in a cluster without faults.
-                self.fault_model.update_faults(cluster);
-                result = result.and(self.quiet.on_takeover(
-                    cluster,
-                    driver,
-                    &self.fault_model,
-                    &self.counts,
-                ));
-            }
+            let result = self.check_committed(cluster, &call, *revision);
             self.record(cluster, result);
-            self.fault_model.on_driver_write(cluster, driver);
         }
     }
 
@@ -676,19 +644,14 @@ impl Observer for Checker {
             .write_volume
             .on_revision(cluster, event, &self.fault_model);
         self.record(cluster, result);
-        let stored = self.batch_log.on_revision(cluster, event, &self.counts);
-        let result = stored.and_then(|stored| {
-            let Some((write, size_record)) = stored else {
-                return Ok(());
-            };
-            self.causes.on_batch(
-                cluster,
-                &write,
-                &size_record,
-                &self.fault_model,
-                &self.counts,
-            )
-        });
+        let counts = &self.counts;
+        let result = match self.batch_log.on_revision(cluster, event, counts) {
+            Ok(Some((write, sizes))) => {
+                self.causes
+                    .on_batch(cluster, &write, &sizes, &self.fault_model, counts)
+            }
+            other => other.map(drop),
+        };
         self.record(cluster, result);
         let result = self
             .outage_log
@@ -772,7 +735,7 @@ impl Observer for Checker {
         }
         let next_audit = *self.next_audit.get_or_insert(FIRST_AUDIT);
         let is_sample = std::mem::take(&mut self.is_sample);
-        let may_faults_have_changed = self.fault_model.may_faults_have_changed();
+        let may_faults_have_changed = self.fault_model.may_faults_have_changed;
         self.fault_model.after_step(cluster);
         let result = self.check_availability(cluster, is_sample);
         self.record(cluster, result);

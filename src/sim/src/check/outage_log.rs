@@ -144,12 +144,8 @@ impl Period {
 
 impl std::fmt::Display for Period {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "from {} to {}",
-            format_clock(self.from),
-            format_clock(self.to)
-        )
+        let [from, to] = [self.from, self.to].map(format_clock);
+        write!(f, "from {from} to {to}")
     }
 }
 
@@ -265,20 +261,13 @@ impl OutageLogCheck {
     /// The driver has then evidently noticed the outage, so it must record the right end too, even
     /// if the outage was short enough to be missed.
     fn was_noticed(&self, group: GroupId, period: Period, fault_model: &FaultModel) -> bool {
-        let has_same_start = |written: &WrittenOutage| {
-            Period::of(&written.record, period.to)
-                .from
-                .abs_diff(period.from)
-                <= fault_model.budgets.observation
-                && written.record.groups.contains(&group)
+        let has_same_start = |record: &OutageRecord| {
+            record.outage.from.abs_diff(period.from) <= fault_model.budgets.observation
+                && record.groups.contains(&group)
         };
         period.to - period.from > MIN_RECORDED
             && self.has_single_cause(period, fault_model)
-            && self
-                .latest_versions()
-                .rev()
-                .take(COMPARED_OUTAGES)
-                .any(has_same_start)
+            && self.newest_records().any(has_same_start)
     }
 
     /// Whether at most one operation of the scenario can have caused an outage. An operation counts
@@ -535,12 +524,7 @@ impl OutageLogCheck {
                 && period.to.min(recorded.to)
                     > period.from.max(recorded.from) + MIN_RECORDED.max(budgets.observation)
         };
-        if let Some(other) = self
-            .latest_versions()
-            .rev()
-            .take(COMPARED_OUTAGES)
-            .map(|written| &*written.record)
-            .find(is_repeated)
+        if let Some(other) = self.newest_records().find(is_repeated)
             && !self.is_unverifiable(cluster, record, recorded, fault_model)
         {
             return fail(
@@ -579,19 +563,16 @@ impl OutageLogCheck {
         // driver could know the exact times. It is also skipped if the program that uses a node
         // (its service) was down, because the log counts that time as an outage, whereas the
         // simulator counts the node as serving.
-        match actual.filter(|_| {
-            has_all_groups
-                && outage.cause != OutageCause::ServiceDown
-                && self.is_exact(recorded, fault_model)
-        }) {
-            Some(actual)
-                if recorded.from + budgets.observation < actual.from
-                    || recorded.to > actual.to + budgets.observation =>
-            {
-                fail(None, format!("their outage only lasted {actual}"))
-            }
-            _ => Ok(()),
+        if let Some(actual) = actual
+            && has_all_groups
+            && outage.cause != OutageCause::ServiceDown
+            && self.is_exact(recorded, fault_model)
+            && (recorded.from + budgets.observation < actual.from
+                || recorded.to > actual.to + budgets.observation)
+        {
+            return fail(None, format!("their outage only lasted {actual}"));
         }
+        Ok(())
     }
 
     /// Checks that the log lists each real outage in `expected`, and that the record neither starts
@@ -658,6 +639,12 @@ impl OutageLogCheck {
     /// The last stored version of each outage record, ascending by the number of the outage.
     fn latest_versions(&self) -> impl DoubleEndedIterator<Item = &WrittenOutage> + Clone {
         self.written.values().filter_map(|versions| versions.last())
+    }
+
+    /// The last stored versions of the [`COMPARED_OUTAGES`] newest outage records, newest first.
+    fn newest_records(&self) -> impl Iterator<Item = &OutageRecord> {
+        let newest = self.latest_versions().rev().take(COMPARED_OUTAGES);
+        newest.map(|written| &*written.record)
     }
 
     /// Reads the outage log as `leasehold outages` does, and compares it with the records that the
@@ -758,12 +745,8 @@ impl OutageLogCheck {
 fn are_all_leases_gone(cluster: &Cluster, driver: usize) -> bool {
     let running = cluster.drivers()[driver].running.as_ref();
     let stored = running.and_then(|driver| driver.placement().stored_leases());
-    let mut replicas = cluster
-        .nodes()
-        .iter()
-        .filter_map(|node| node.replica(cluster.now()));
     stored.is_some_and(|(_, revision, ..)| revision == 0)
-        && replicas.all(|(replica, _)| replica.batch().is_empty())
+        && cluster.node_batches().all(|batch| batch.is_empty())
 }
 
 /// For how long a driver can wrongly consider a partition served, if faults keep the holder's

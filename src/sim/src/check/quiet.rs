@@ -14,8 +14,7 @@ use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::group_map::GroupMap;
-use leasehold_format::model::ids::{NodeId, ObjectId};
-use leasehold_format::model::lease::Lease;
+use leasehold_format::model::ids::{GroupId, NodeId, ObjectId};
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::request::BatchWrite;
@@ -75,17 +74,12 @@ impl QuietCheck {
     /// Records that a node has crashed or stopped. Call it before `fault_model` has seen the event,
     /// because it matters whether the cluster was free of faults before.
     pub(crate) fn on_node_down(&mut self, cluster: &Cluster, name: &str, fault_model: &FaultModel) {
-        if let Some(node) = cluster.node(name) {
-            *self.stops.entry(node.index).or_default() += 1;
-        }
-        let drivers = cluster.drivers();
-        let was_working = |index: usize| {
-            fault_model
-                .faults
-                .nodes
-                .get(index)
-                .is_some_and(|node| !node.is_paused)
+        let Some(node) = cluster.node(name) else {
+            return;
         };
+        *self.stops.entry(node.index).or_default() += 1;
+        let faults = fault_model.faults.nodes.get(node.index);
+        let drivers = cluster.drivers();
         // A driver must not move leases to a node that has recently crashed, but that can only be
         // demanded if it has noticed the crash. It can miss the crash while it is paused, or during
         // another fault.
@@ -93,12 +87,11 @@ impl QuietCheck {
             .quiet_since()
             .is_some_and(|since| since <= cluster.now())
             && drivers.iter().all(|driver| !driver.mailbox.is_paused());
-        if let Some(node) = cluster.node(name).filter(|node| {
-            is_seen_by_all_drivers
-                && was_working(node.index)
-                && node.leaving_since.is_none()
-                && cluster.is_member(node.index)
-        }) {
+        if is_seen_by_all_drivers
+            && faults.is_some_and(|faults| !faults.is_paused)
+            && node.leaving_since.is_none()
+            && cluster.is_member(node.index)
+        {
             self.crashes.insert(node.index, cluster.now());
         }
     }
@@ -107,69 +100,6 @@ impl QuietCheck {
     /// them.
     pub(crate) fn on_driver_up(&mut self) {
         self.crashes.clear();
-    }
-
-    pub(crate) fn on_takeover(
-        &self,
-        cluster: &Cluster,
-        driver: usize,
-        fault_model: &FaultModel,
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        counts.count(Invariant::Quiet);
-        match fault_model.quiet_since() {
-            Some(since) if since < cluster.now() => not_quiet(
-                since,
-                None,
-                format!("{} took over", Process::Driver(driver)),
-            ),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the driver sends a renewal to the store no later than at the first tick after
-    /// half of the lease interval has passed. The check applies only if the cluster has recovered
-    /// from all faults, and only to writes that change nothing but the common expiration.
-    pub(crate) fn on_write(
-        &self,
-        cluster: &Cluster,
-        call: &StoreCall,
-        write: &BatchWrite,
-        fault_model: &FaultModel,
-        counts: &CheckCounts,
-    ) -> CheckResult {
-        // A driver that was replaced during a pause sends its overdue renewal when it continues.
-        // That is harmless, because the store refuses the write. See the scenario
-        // `replaced-driver-renews-late`.
-        if call.driver != fault_model.active {
-            return Ok(());
-        }
-        let old = write.delta_log.batch();
-        let timings = &cluster.first_scenario().timings;
-        if !old.shares_rows_with(&write.batch)
-            || write.batch.common_expiration() <= old.common_expiration()
-            || fault_model
-                .quiet_since()
-                .is_none_or(|since| call.sent_at <= since)
-        {
-            return Ok(());
-        }
-        counts.count(Invariant::RenewedInTime);
-        let left = old.common_expiration().time() - write.time.time();
-        // If the driver's clock can jump or drift, the renewal can slip to the following tick.
-        let ticks = 1 + u32::from(cluster.has_any(&[Action::DriftClock, Action::StepClock]));
-        if left + ticks * timings.tick > timings.lease_interval / 2 {
-            return Ok(());
-        }
-        check_failed(
-            Invariant::RenewedInTime,
-            None,
-            format!(
-                "a renewal is due {} ms before the expiration",
-                (timings.lease_interval / 2).millis()
-            ),
-            format!("the driver sent it {} ms before", left.millis()),
-        )
     }
 
     /// Checks that the driver has a reason for each lease that it stops renewing in a stored batch,
@@ -231,19 +161,13 @@ impl QuietCheck {
             if quiet_since.is_some() {
                 *moves += 1;
             }
-            let successor = new
-                .proposed_candidate
-                .as_ref()
-                .and_then(|name| cluster.node(name));
             // The driver must not prepare a move to a node that has crashed recently. This rule
             // also applies while the cluster is still recovering from that crash.
-            let crash = successor.and_then(|node| self.crashes.get(&node.index));
-            if let Some((node, at)) = successor
-                .zip(crash)
-                .filter(|(_, at)| now < **at + MOVE_DELAY_AFTER_CRASH)
-                && node
-                    .id()
-                    .is_some_and(|id| log.ready_after(old).any(|successor| successor == id))
+            if let Some(successor) = &new.proposed_candidate
+                && let Some(node) = cluster.node(successor)
+                && let Some(at) = self.crashes.get(&node.index)
+                && now < *at + MOVE_DELAY_AFTER_CRASH
+                && log.ready_after(old).any(|ready| Some(ready) == node.id())
             {
                 let first = format!("{} crashed at {}", node.name, format_clock(*at));
                 return check_failed(
@@ -268,11 +192,8 @@ impl QuietCheck {
             } else {
                 continue;
             };
-            return not_quiet(
-                since,
-                Some(new),
-                format!("the lease of {} moves {why}", new.group),
-            );
+            let what = format!("the lease of {} moves {why}", new.group);
+            return not_quiet(since, Some(new.group), what);
         }
         Ok(())
     }
@@ -300,12 +221,7 @@ impl QuietCheck {
         } else {
             budgets.recovery
         };
-        // One wave is added, because the moves may have to wait for a wave of other moves that had
-        // just begun.
-        let waves = 1 + cluster
-            .group_count()
-            .div_ceil(cluster.scenario().limits.wave_moves as u64);
-        let budget = wave.times(waves);
+        let budget = wave.times(max_waves(cluster));
         let Some(quiet_since) = fault_model.quiet_since() else {
             return Ok(());
         };
@@ -350,7 +266,7 @@ impl QuietCheck {
             return Ok(());
         };
         counts.count(Invariant::EvenShares);
-        let batch = &stored.update.batch;
+        let batch = &stored.batch;
         let share = |id| {
             let counts = batch.lease_counts().filter(|(node, _)| node.id == id);
             counts.map(|(_, count)| count).sum::<usize>()
@@ -383,6 +299,67 @@ impl QuietCheck {
     }
 }
 
+pub(crate) fn check_takeover(
+    cluster: &Cluster,
+    driver: usize,
+    fault_model: &FaultModel,
+    counts: &CheckCounts,
+) -> CheckResult {
+    counts.count(Invariant::Quiet);
+    match fault_model.quiet_since() {
+        Some(since) if since < cluster.now() => not_quiet(
+            since,
+            None,
+            format!("{} took over", Process::Driver(driver)),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the driver sends a renewal to the store no later than at the first tick after
+/// half of the lease interval has passed. The check applies only if the cluster has recovered
+/// from all faults, and only to writes that change nothing but the common expiration.
+pub(crate) fn check_renewal(
+    cluster: &Cluster,
+    call: &StoreCall,
+    write: &BatchWrite,
+    fault_model: &FaultModel,
+    counts: &CheckCounts,
+) -> CheckResult {
+    // A driver that was replaced during a pause sends its overdue renewal when it continues.
+    // That is harmless, because the store refuses the write. See the scenario
+    // `replaced-driver-renews-late`.
+    if call.driver != fault_model.active {
+        return Ok(());
+    }
+    let old = write.delta_log.batch();
+    let timings = &cluster.first_scenario().timings;
+    if !old.shares_rows_with(&write.batch)
+        || write.batch.common_expiration() <= old.common_expiration()
+        || fault_model
+            .quiet_since()
+            .is_none_or(|since| call.sent_at <= since)
+    {
+        return Ok(());
+    }
+    counts.count(Invariant::RenewedInTime);
+    let left = old.common_expiration().time() - write.time.time();
+    // If the driver's clock can jump or drift, the renewal can slip to the following tick.
+    let ticks = 1 + u32::from(cluster.has_any(&[Action::DriftClock, Action::StepClock]));
+    if left + ticks * timings.tick > timings.lease_interval / 2 {
+        return Ok(());
+    }
+    check_failed(
+        Invariant::RenewedInTime,
+        None,
+        format!(
+            "a renewal is due {} ms before the expiration",
+            (timings.lease_interval / 2).millis()
+        ),
+        format!("the driver sent it {} ms before", left.millis()),
+    )
+}
+
 /// Checks that a draining or stopping node serves only partitions that no other node can take. The
 /// cluster has been quiet from `since`, and its moves may take `budget`.
 fn check_drains(
@@ -394,25 +371,13 @@ fn check_drains(
 ) -> CheckResult {
     let now = cluster.now();
     let draining = cluster.member_states().draining().into_iter();
-    let can_take = |index: &usize| fault_model.can_take_leases(cluster, *index);
     let stopping = cluster.nodes().iter().filter(|node| {
         node.id().is_some()
             && (node.is_service_down(now) || node.leaving_since.is_some_and(|at| at + budget < now))
     });
     for name in draining.chain(stopping.map(|node| node.name.clone())) {
         counts.count(Invariant::DrainsEnd);
-        // A paused node still has its leases in memory, but serves nothing, so its drain is not
-        // late. See the scenario `frozen-during-drain`.
-        let replica = cluster
-            .node(&name)
-            .filter(|node| !node.is_paused())
-            .and_then(|node| node.replica(now));
-        let mut served = replica
-            .into_iter()
-            .flat_map(|(replica, time)| replica.served_rows(time))
-            .map(|row| row.group());
-        if let Some(group) = served.find(|group| replicas_of(cluster, *group).iter().any(can_take))
-        {
+        if let Some(group) = movable_lease(cluster, fault_model, &name) {
             let first = format!(
                 "{name} is to hand its leases over, without faults since {}",
                 format_clock(since)
@@ -428,17 +393,39 @@ fn check_drains(
     Ok(())
 }
 
-fn not_quiet(since: ClusterTime, lease: Option<&Lease>, what: String) -> CheckResult {
-    let first = format!(
-        "the cluster has had no reason to change since {}",
-        format_clock(since)
-    );
-    check_failed(
-        Invariant::Quiet,
-        lease.map(|lease| lease.group),
-        first,
-        what,
-    )
+/// The number of waves of moves that a drain or the balancing may need. One wave is added, because
+/// the moves may have to wait for a wave of other moves that had just begun.
+pub(super) fn max_waves(cluster: &Cluster) -> u64 {
+    let wave_moves = cluster.scenario().limits.wave_moves as u64;
+    1 + cluster.group_count().div_ceil(wave_moves)
+}
+
+/// A partition that the node with this name serves, although another node could take it.
+pub(super) fn movable_lease(
+    cluster: &Cluster,
+    fault_model: &FaultModel,
+    name: &str,
+) -> Option<GroupId> {
+    // A paused node still has its leases in memory, but serves nothing, so its drain is not late.
+    // See the scenario `frozen-during-drain`.
+    let node = cluster.node(name).filter(|node| !node.is_paused())?;
+    let (replica, time) = node.replica(cluster.now())?;
+    let mut served = replica.served_rows(time).map(|row| row.group());
+    served.find(|group| has_successor(cluster, fault_model, *group))
+}
+
+/// Whether some node could take the lease of a partition: it has a replica, has no fault, and is
+/// not draining.
+pub(super) fn has_successor(cluster: &Cluster, fault_model: &FaultModel, group: GroupId) -> bool {
+    replicas_of(cluster, group)
+        .into_iter()
+        .any(|index| fault_model.can_take_leases(cluster, index))
+}
+
+fn not_quiet(since: ClusterTime, group: Option<GroupId>, what: String) -> CheckResult {
+    let since = format_clock(since);
+    let first = format!("the cluster has had no reason to change since {since}");
+    check_failed(Invariant::Quiet, group, first, what)
 }
 
 /// Whether the leases of a table are spread evenly over these nodes. The highest and the lowest

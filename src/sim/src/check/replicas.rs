@@ -91,7 +91,7 @@ impl ReplicaCheck {
         let Some(stored) = cluster.watched_batch().filter(|_| !self.has_lost_writes) else {
             return Ok(());
         };
-        let batch = &stored.update.batch;
+        let batch = &stored.batch;
         for (holder, _) in batch.lease_counts() {
             let name = batch.dictionary().name(holder.name);
             let state = new.members().of(name);

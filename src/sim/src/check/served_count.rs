@@ -71,26 +71,17 @@ impl ServedCountCheck {
             self.frozen_at = Some(now);
         }
         let budgets = &fault_model.budgets;
-        let Some(driver) = process
-            .running
-            .as_ref()
-            .filter(|_| fault_model.faults.driver(fault_model.active).health == Health::Working)
-        else {
+        let is_working = fault_model.faults.driver(fault_model.active).health == Health::Working;
+        let Some(driver) = process.running.as_ref().filter(|_| is_working) else {
             return Ok(());
         };
         // If the scenario stops a paused node, the node runs for a moment to send a last report,
         // which announces its stop. The driver then counts the leases in that report as served,
         // although the node is paused again. So the driver gets as much time to correct its number
         // as if the node had just ceased to serve.
-        let announced_at = cluster
-            .nodes()
-            .iter()
-            .filter(|node| node.is_paused())
-            .filter_map(|node| node.leaving_since)
-            .max();
-        self.changed_at = self
-            .changed_at
-            .max(announced_at.unwrap_or(ClusterTime::ZERO));
+        let paused = cluster.nodes().iter().filter(|node| node.is_paused());
+        let announcements = paused.filter_map(|node| node.leaving_since);
+        self.changed_at = announcements.fold(self.changed_at, ClusterTime::max);
         let must_be_exact = fault_model.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });
@@ -137,15 +128,6 @@ impl ServedCountCheck {
 /// they report such a lease as served until it expires. The driver then rightly reports more served
 /// partitions than the checker counts.
 fn has_leases_of_dropped_tables(cluster: &Cluster) -> bool {
-    let mut replicas = cluster
-        .nodes()
-        .iter()
-        .filter_map(|node| node.replica(cluster.now()));
-    replicas.any(|(replica, _)| {
-        replica
-            .batch()
-            .rows()
-            .iter()
-            .any(|row| !cluster.catalog().contains(row.group()))
-    })
+    let mut rows = cluster.node_batches().flat_map(|batch| batch.rows());
+    rows.any(|row| !cluster.catalog().contains(row.group()))
 }

@@ -131,23 +131,16 @@ impl SingleFaultCheck {
             Action::CrashDriver | Action::RestartDriver | Action::CrashNode | Action::RestartNode
         );
         let (until, limit) = if is_alone && Tolerances::of(scenario).cover(operation, scenario) {
-            let nodes = cluster
-                .nodes()
-                .iter()
-                .filter(|node| node.id().is_some())
-                .count();
-            (
-                now + operation.duration() + lease,
-                Limit::NoInterruption { nodes },
-            )
+            let running = cluster.nodes().iter().filter(|node| node.id().is_some());
+            let nodes = running.count();
+            let until = now + operation.duration() + lease;
+            (until, Limit::NoInterruption { nodes })
         } else if let Some(budget) = election_budget(scenario).filter(|_| is_alone && has_crash) {
-            (
-                now + fault_model.budgets.slow_recovery,
-                Limit::Election {
-                    leader: None,
-                    over_at: now + budget,
-                },
-            )
+            let limit = Limit::Election {
+                leader: None,
+                over_at: now + budget,
+            };
+            (now + fault_model.budgets.slow_recovery, limit)
         } else {
             return self.on_change(now);
         };
@@ -167,7 +160,7 @@ impl SingleFaultCheck {
         let faults = &fault_model.faults;
         let mut nodes = faults.nodes.iter().zip(cluster.nodes());
         now >= self.changed_at + 2 * fault_model.timings.lease_interval
-            && fault_model.quiet_since().is_some_and(|since| since < now)
+            && fault_model.is_quiet(now)
             && fault_model.timings == cluster.scenario().timings
             && faults.store_delay + faults.link_delay == Duration::ZERO
             && faults

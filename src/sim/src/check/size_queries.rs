@@ -134,52 +134,24 @@ fn between<'a>(
 fn check_size_records(rows: &[SizeRecord], batches: &[&LoggedBatch]) -> CheckResult {
     check_fields("rows", batches, &json!(batches.len()), &json!(rows.len()))?;
     for (size_record, batch) in rows.iter().zip(batches) {
-        compare(
-            batch.revision,
-            "revision",
-            batch.revision,
-            size_record.revision,
-        )?;
-        compare(
-            batch.revision,
-            "time",
-            batch.time.millis(),
-            size_record.time.millis(),
-        )?;
-        compare(
-            batch.revision,
-            "stored_bytes",
-            batch.stored_bytes,
-            size_record.stored_bytes,
-        )?;
-        compare(
-            batch.revision,
-            "naive_bytes",
-            batch.naive_bytes,
-            size_record.naive_bytes,
-        )?;
+        let check = |field, actual: u64, recorded| compare(batch.revision, field, actual, recorded);
+        check("revision", batch.revision, size_record.revision)?;
+        check("time", batch.time.millis(), size_record.time.millis())?;
+        check("stored_bytes", batch.stored_bytes, size_record.stored_bytes)?;
+        check("naive_bytes", batch.naive_bytes, size_record.naive_bytes)?;
     }
     Ok(())
 }
 
 fn check_report(report: &SizeReport, batches: &[&LoggedBatch]) -> CheckResult {
-    check_fields(
-        "summary",
-        batches,
-        &summary(batches),
-        &json!(report.summary),
-    )?;
+    let shown = json!(report.summary);
+    check_fields("summary", batches, &summary(batches), &shown)?;
     if !report.summary.percentiles_are_estimates {
-        let expected = percentiles(batches);
-        check_fields("summary", batches, &expected, &json!(report.summary))?;
+        check_fields("summary", batches, &percentiles(batches), &shown)?;
     }
     let in_buckets: u64 = report.buckets.iter().map(|bucket| bucket.batches).sum();
-    check_fields(
-        "batches",
-        batches,
-        &json!(batches.len()),
-        &json!(in_buckets),
-    )?;
+    let expected = json!(batches.len());
+    check_fields("batches", batches, &expected, &json!(in_buckets))?;
     for bucket in &report.buckets {
         let batches = between(batches, bucket.from, bucket.to);
         let expected = json!({

@@ -37,7 +37,6 @@ use crate::check::violation::{
     describe_lease, if_intact,
 };
 use crate::cluster::Cluster;
-use crate::cluster::event::WatchedBatch;
 
 /// Limits the cost of checking large batches. A batch with more than [`MAX_EXHAUSTIVE_LEASES`] has
 /// all its leases checked only once in every `leases / LEASES_PER_WRITE` writes, and at writes 1,
@@ -130,13 +129,13 @@ impl StoredBatch {
 impl StoreModel {
     /// Creates the `StoreModel` for a scenario that starts with imported leases. The store then
     /// contains one snapshot, `watched`, and no deltas.
-    pub(crate) fn with_snapshot(watched: &WatchedBatch) -> Self {
-        let revision = watched.update.revision;
+    pub(crate) fn with_snapshot(watched: &LeaseUpdate) -> Self {
+        let revision = watched.revision;
         Self {
             latest: StoredBatch {
                 revision,
                 snapshot_revision: revision,
-                batch: watched.update.batch.clone(),
+                batch: watched.batch.clone(),
                 ..StoredBatch::default()
             },
             ..Self::default()
@@ -180,13 +179,9 @@ impl StoreModel {
         // has not noticed the damage continues from that batch, and can rightly add deltas as long
         // as its last delta is still stored. See the scenario `restore-brings-back-damaged-leases`.
         if let Some(state) = if_intact(records::read(store, None))? {
-            let StoredState {
-                revision,
-                delta_log,
-                ..
-            } = state.unwrap_or_default();
+            let state = state.unwrap_or_default();
             self.is_latest_unknown = false;
-            self.latest = StoredBatch::of(revision, &delta_log);
+            self.latest = StoredBatch::of(state.revision, &state.delta_log);
         }
         Ok(())
     }
@@ -246,24 +241,18 @@ impl StoreModel {
             self.pending_write = None;
             return Ok(());
         };
-        let Some(DriverWrite {
-            driver,
-            write,
-            stored_done,
-            ..
-        }) = &mut self.pending_write
-        else {
+        let Some(pending) = &mut self.pending_write else {
             return Ok(());
         };
+        let write = &pending.write;
         if write.cause.handed_over > 0
             && let Some(entry) = store.get(DONE_KEY, None)?
             && entry.mod_revision == *revision
         {
-            *stored_done =
+            pending.stored_done =
                 decode_done(&entry).map_err(|error| unreadable(*revision, &error.to_string()))?;
         }
-        let (driver, write) = (&*driver, &*write);
-        let name = Process::Driver(*driver);
+        let name = Process::Driver(pending.driver);
         self.writes += 1;
         counts.count(Invariant::NoLostUpdate);
         if write.epoch.revision != self.epoch {
@@ -291,11 +280,9 @@ impl StoreModel {
         // change neither. The revision is therefore compared too.
         let last = self.latest.revision;
         let previous = write.previous_revision;
-        if (
-            delta_log.snapshot_revision(),
-            delta_log.delta_index(),
-            previous,
-        ) != (snapshot, deltas, last)
+        if delta_log.snapshot_revision() != snapshot
+            || delta_log.delta_index() != deltas
+            || previous != last
         {
             return check_failed(
                 Invariant::NoLostUpdate,
@@ -561,10 +548,10 @@ impl StoreModel {
         if update.time.time() <= self.lost_until {
             return Ok(());
         }
-        if !cluster
+        if cluster
             .nodes()
             .get(index)
-            .is_some_and(|node| node.uses_push())
+            .is_none_or(|node| !node.uses_push)
         {
             return Ok(());
         }

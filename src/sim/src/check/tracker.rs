@@ -119,14 +119,12 @@ impl TrackerLog {
             }
         };
         if !history.shares_rows_with(before) {
-            self.nodes.insert(
-                index,
-                NodeHistory {
-                    id,
-                    revision,
-                    history,
-                },
-            );
+            let node = NodeHistory {
+                id,
+                revision,
+                history,
+            };
+            self.nodes.insert(index, node);
         }
         Ok(())
     }

@@ -237,17 +237,12 @@ impl Transition<'_> {
     }
 
     fn check_prolonged(&self, old: &Lease, new: &Lease) -> CheckResult {
-        let Some(DriverWrite {
-            write,
-            driver,
-            sent_at,
-            ..
-        }) = self.write
-        else {
+        let Some(request) = self.write else {
             return self.fail(Invariant::NoLostUpdate);
         };
         self.counts.count(Invariant::LegalProlongation);
-        if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
+        let until = self.rules.prolongable_until(old.expiration, self.skew);
+        if !old.accepted || until <= request.write.time {
             return self.fail(Invariant::LegalProlongation);
         }
         // Normally a lease is only renewed while its holder is up. The exception is a holder that
@@ -255,7 +250,9 @@ impl Transition<'_> {
         // may serve during that wait, so only a renewal avoids an outage. See the scenario
         // `upgrade-costs-nothing`.
         let log = self.message_log;
-        if log.was_leaving(*driver, *sent_at, &new.holder()) && log.was_waiting(*driver, *sent_at) {
+        if log.was_leaving(request.driver, request.sent_at, &new.holder())
+            && log.was_waiting(request.driver, request.sent_at)
+        {
             return Ok(());
         }
         self.check_holder_is_up(new, Invariant::LegalProlongation)
@@ -263,23 +260,18 @@ impl Transition<'_> {
 
     /// Checks that the driver considered the holder of a lease to be up when it sent the write.
     fn check_holder_is_up(&self, lease: &Lease, invariant: Invariant) -> CheckResult {
-        let Some(DriverWrite {
-            driver, sent_at, ..
-        }) = self.write
-        else {
+        let Some(request) = self.write else {
             return Ok(());
         };
         let name = &lease.holder_name;
         let id = lease.holder_id;
-        if self
-            .message_log
-            .topology_contained(*driver, *sent_at, name, id)
-        {
+        let log = self.message_log;
+        if log.topology_contained(request.driver, request.sent_at, name, id) {
             return Ok(());
         }
         let first = format!(
             "the last topology that {} received did not contain {name} with id {}",
-            Process::Driver(*driver),
+            Process::Driver(request.driver),
             short_id(id)
         );
         self.fail_because(invariant, first)
@@ -330,10 +322,8 @@ impl Transition<'_> {
 
     fn check_accepted(&self, new: &Lease) -> CheckResult {
         self.counts.count(Invariant::AnsweredAcceptance);
-        if !self
-            .message_log
-            .has_accepted(self.group, new.start, new.holder_id)
-        {
+        let log = self.message_log;
+        if !log.has_accepted(self.group, new.start, new.holder_id) {
             return self.fail(Invariant::AnsweredAcceptance);
         }
         self.check_disjoint(new)
@@ -355,7 +345,7 @@ impl Transition<'_> {
             return Ok(());
         } else if new.start <= last.expiration {
             ""
-        } else if !self.message_log.is_done(last) {
+        } else if !self.message_log.is_done(last.holder_id, last.expiration) {
             ", whose holder was not done"
         } else if stored_done < Some(&last.expiration) {
             ", whose holder's Done is not stored"
@@ -369,9 +359,7 @@ impl Transition<'_> {
     /// lease, or has just been accepted.
     fn last_accepted(&self) -> Option<&Lease> {
         let old = self.old.as_ref().filter(|old| old.accepted);
-        old.or(self
-            .history
-            .and_then(|history| history.last_accepted.as_ref()))
+        old.or_else(|| self.history?.last_accepted.as_ref())
     }
 
     fn fail_after(&self, invariant: Invariant, last: &Lease, why: &str) -> CheckResult {

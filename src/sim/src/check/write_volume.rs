@@ -57,7 +57,7 @@ impl WriteVolumeCheck {
         let is_early = write.changed.is_empty()
             && write.waits.is_none()
             && left > timings.lease_interval / 2 + timings.tick;
-        if is_early && is_quiet(cluster, fault_model) {
+        if is_early && fault_model.is_quiet(cluster.now()) {
             self.early_batches += 1;
         } else {
             self.early_batches = 0;
@@ -80,17 +80,13 @@ impl WriteVolumeCheck {
         event: &WatchEvent,
         fault_model: &FaultModel,
     ) -> CheckResult {
-        for entry in event
-            .changes
-            .iter()
-            .filter_map(|change| change.entry.as_ref())
-        {
+        for entry in event.changes.iter().flat_map(|change| &change.entry) {
             let is_heartbeat = [HEARTBEAT_KEY, REACH_KEY].contains(&&*entry.key);
             if entry.version == 1 || is_heartbeat || is_batch_key(&entry.key) {
                 continue;
             }
             let repeats = match self.values.get(&entry.key) {
-                Some(last) if last.value == entry.value && is_quiet(cluster, fault_model) => {
+                Some(last) if last.value == entry.value && fault_model.is_quiet(cluster.now()) => {
                     last.repeats + 1
                 }
                 _ => 0,
@@ -109,11 +105,4 @@ impl WriteVolumeCheck {
         }
         Ok(())
     }
-}
-
-/// Whether the cluster has had the time to recover from all faults so far.
-fn is_quiet(cluster: &Cluster, fault_model: &FaultModel) -> bool {
-    fault_model
-        .quiet_since()
-        .is_some_and(|since| since < cluster.now())
 }

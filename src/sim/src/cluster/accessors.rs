@@ -7,17 +7,19 @@ use leasehold_driver::Driver;
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::LeaseWait;
 use leasehold_exchange::stats::{Peer, TrafficCounts};
-use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_node::replica::Replica;
 use leasehold_scenario::{Process, ProcessSelector, Scenario};
 
 use crate::cluster::Cluster;
-use crate::cluster::event::WatchedBatch;
-use crate::cluster::network::{MessageCounts, Network};
+use crate::cluster::network::Network;
 use crate::cluster::process::{NodeProcess, SimulatedDriver, StoreProcess, node_index};
 use crate::cluster::serving::{Guard, ServingState};
 
@@ -98,6 +100,20 @@ impl Cluster {
         self.nodes.get(node_index(&self.nodes, name)?)
     }
 
+    pub(crate) fn node_with_id(&self, id: NodeId) -> Option<&NodeProcess> {
+        self.nodes.iter().find(|node| node.id() == Some(id))
+    }
+
+    /// The result of [`NodeProcess::replica`] for the node with this index, at the current time.
+    pub(crate) fn replica(&self, node: usize) -> Option<(&Replica, ClusterTime)> {
+        self.nodes.get(node)?.replica(self.now())
+    }
+
+    /// The leases of each running node that has received any.
+    pub(crate) fn node_batches(&self) -> impl Iterator<Item = &LeaseBatch> {
+        (0..self.nodes.len()).filter_map(|node| Some(self.replica(node)?.0.batch()))
+    }
+
     /// The cluster's current tables, members and settings, and the replicas of each group.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
@@ -126,8 +142,8 @@ impl Cluster {
     }
 
     /// The last batch that the store has sent to its watchers.
-    pub(crate) fn watched_batch(&self) -> Option<&WatchedBatch> {
-        self.store.latest()
+    pub(crate) fn watched_batch(&self) -> Option<&LeaseUpdate> {
+        self.store.latest.as_deref()
     }
 
     /// Role of each driver; `None` for a driver that is down.
@@ -178,18 +194,10 @@ impl Cluster {
         self.catalog.tables().group_count()
     }
 
-    pub(crate) fn message_counts(&self) -> MessageCounts {
-        self.network.counts()
-    }
-
     /// Traffic of the connections between drivers and nodes so far.
     pub fn exchange_counts(&self) -> TrafficCounts {
         let mut counts = self.stopped_traffic.clone();
-        for driver in self
-            .drivers
-            .iter()
-            .filter_map(|driver| driver.running.as_ref())
-        {
+        for driver in self.running_drivers() {
             counts.merge(&driver.endpoint().counts());
         }
         counts
@@ -238,14 +246,17 @@ impl Cluster {
         &self.drivers
     }
 
+    pub(crate) fn running_drivers(&self) -> impl Iterator<Item = &Driver> {
+        self.drivers
+            .iter()
+            .filter_map(|driver| driver.running.as_ref())
+    }
+
     /// Whether a fault was injected but has not struck yet. For example, `drop-ack` waits for the
     /// next batch write, and `crash-driver` can wait for a certain step of the driver.
     pub(crate) fn has_armed_faults(&self) -> bool {
-        self.store.faults.is_armed()
-            || self
-                .drivers
-                .iter()
-                .any(|driver| driver.crash_trigger.is_some())
+        let is_armed = |driver: &SimulatedDriver| driver.crash_trigger.is_some();
+        self.store.faults.is_armed() || self.drivers.iter().any(is_armed)
     }
 
     /// The network, with the faults of its links.
@@ -270,19 +281,13 @@ impl Cluster {
     /// The driver whose view is shown to observers: the active one, or else the first one that is
     /// up.
     fn main_driver(&self) -> Option<&Driver> {
-        self.drivers
-            .get(self.active_or_first_driver()?)?
-            .running
-            .as_ref()
+        let index = self.active_or_first_driver()?;
+        self.drivers[index].running.as_ref()
     }
 
     /// The first driver that considers itself active; if there is none, the first that is up.
     pub(super) fn active_or_first_driver(&self) -> Option<usize> {
         let active = self.drivers.iter().position(SimulatedDriver::is_active);
-        active.or_else(|| {
-            self.drivers
-                .iter()
-                .position(|driver| driver.running.is_some())
-        })
+        active.or_else(|| self.driver_roles().position(|role| role.is_some()))
     }
 }

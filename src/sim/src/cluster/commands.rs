@@ -39,16 +39,13 @@ impl Cluster {
         match driver.filter(|index| self.drivers[*index].running.is_some()) {
             Some(index) => {
                 self.unanswered_commands.insert(id, index);
-                let incarnation = self.drivers[index].incarnation;
-                self.ctx.schedule(
-                    self.ctx.now,
-                    Event::Command {
-                        index,
-                        incarnation,
-                        id,
-                        command: Box::new(command),
-                    },
-                );
+                let event = Event::Command {
+                    index,
+                    incarnation: self.drivers[index].incarnation,
+                    id,
+                    command: Box::new(command),
+                };
+                self.ctx.schedule(self.ctx.now, event);
             }
             // No driver is running that could take the command, so it fails at once. The scenario
             // `wrong-clocks-at-restart` reaches this.
@@ -125,15 +122,11 @@ impl Cluster {
     /// outcome is unknown, because the driver may have stored the command's change just before it
     /// stopped.
     pub(super) fn fail_commands(&mut self, driver: usize) {
-        while let Some((&id, _)) = self
-            .unanswered_commands
-            .iter()
-            .find(|(_, driver_index)| **driver_index == driver)
-        {
-            self.on_answer(
-                id,
-                Err(AdminError::outcome_unknown("the driver has stopped")),
-            );
+        let mut unanswered = self.unanswered_commands.clone();
+        unanswered.retain(|_, index| *index == driver);
+        for id in unanswered.into_keys() {
+            let error = AdminError::outcome_unknown("the driver has stopped");
+            self.on_answer(id, Err(error));
         }
     }
 
@@ -184,12 +177,9 @@ impl Cluster {
             action => {
                 let command = action.node_command()?;
                 let name = operation.node.as_deref()?;
-                RecordChange::Node(
-                    command,
-                    self.names
-                        .node(name)
-                        .map_or(name.into(), |index| self.nodes[index].name.clone()),
-                )
+                let known = self.names.node(name).ok();
+                let name = known.map_or(name.into(), |index| self.nodes[index].name.clone());
+                RecordChange::Node(command, name)
             }
         })
     }
@@ -197,11 +187,8 @@ impl Cluster {
     /// Whether the cluster record has a replica that has begun to move to another node, and has not
     /// arrived yet.
     fn has_moves(&self) -> bool {
-        self.catalog
-            .record()
-            .pinned
-            .values()
-            .any(|assignment| !assignment.pending.is_empty())
+        let mut pinned = self.catalog.record().pinned.values();
+        pinned.any(|assignment| !assignment.pending.is_empty())
     }
 
     /// The operation `move-assignments` starts to move replicas to other nodes. Once its duration
@@ -212,11 +199,8 @@ impl Cluster {
             self.moves_end_at = self.ctx.now + FINISH_RETRY;
             if self.has_moves() {
                 let id = self.command_ids.next();
-                self.send_command(
-                    self.active_or_first_driver(),
-                    id,
-                    AdminCommand::Change(RecordChange::FinishMoves),
-                );
+                let command = AdminCommand::Change(RecordChange::FinishMoves);
+                self.send_command(self.active_or_first_driver(), id, command);
             }
         }
     }
@@ -283,12 +267,8 @@ impl Cluster {
         let index = self.names.add_node(name);
         if index == self.nodes.len() {
             let clock = ProcessClock::new(Duration::ZERO, self.ctx.first_scenario.clock_bound());
-            self.nodes.push(NodeProcess::new(
-                index,
-                name.clone(),
-                clock,
-                &self.ctx.scenario,
-            ));
+            let node = NodeProcess::new(index, name.clone(), clock, &self.ctx.scenario);
+            self.nodes.push(node);
             self.network.add_receiver(Process::Node(index));
         }
         index

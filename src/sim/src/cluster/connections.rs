@@ -77,7 +77,7 @@ impl Channel {
 impl Connections {
     /// Opens a connection from a node to a driver.
     pub(crate) fn open(&mut self, node: usize, driver: usize) -> ConnectionId {
-        self.last_id += 1;
+        let id = self.unused_id();
         let connection = Connection {
             driver,
             node,
@@ -85,9 +85,9 @@ impl Connections {
             to_driver: Channel::default(),
             timer_at: None,
         };
-        self.connections.insert(self.last_id, connection);
-        self.at_nodes.insert((node, driver), self.last_id);
-        self.last_id
+        self.connections.insert(id, connection);
+        self.at_nodes.insert((node, driver), id);
+        id
     }
 
     /// Reserves an id for a connection whose bytes bypass the simulated network. The `zombie-node`
@@ -115,12 +115,11 @@ impl Connections {
     /// The connections that are open at a process.
     pub(crate) fn at_process(&self, process: Process) -> Vec<ConnectionId> {
         let is_end = |connection: &Connection| {
-            [
+            let ends = [
                 Process::Node(connection.node),
                 Process::Driver(connection.driver),
-            ]
-            .contains(&process)
-                && !connection.channel(process).is_closed
+            ];
+            ends.contains(&process) && !connection.channel(process).is_closed
         };
         self.connections
             .iter()

@@ -21,7 +21,6 @@ use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
-use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{ClusterTime, SignedDuration};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::change::CatalogChange;
@@ -99,7 +98,7 @@ pub enum Event {
     Watch {
         index: usize,
         id: NodeId,
-        batch: WatchedBatch,
+        batch: Arc<LeaseUpdate>,
     },
     /// A node that watches the store learns that it has received all batches that were stored
     /// before `time`. Ignite calls this time the *safe time*.
@@ -242,8 +241,8 @@ impl Event {
                 5,
                 *index as u64,
                 id.halves().0,
-                batch.update.revision,
-                batch.update.time.packed(),
+                batch.revision,
+                batch.time.packed(),
             ]),
             Self::Progress { index, id, time } => {
                 hash.add_words(&[6, *index as u64, id.halves().0, time.packed()]);
@@ -447,28 +446,6 @@ impl ConnectionEvent {
             Self::Accepted { connection, .. } => (6, *connection, 0),
         };
         hash.add_words(&[24, kind, subject, detail]);
-    }
-}
-
-/// A stored batch, in the form in which the store sends it to the nodes that watch it.
-#[derive(Clone, Debug)]
-pub struct WatchedBatch {
-    /// All leases of the batch, and how they differ from those of the previous batch.
-    pub update: Arc<LeaseUpdate>,
-}
-
-impl WatchedBatch {
-    /// The groups for which this batch has an accepted lease of the node with this id.
-    pub(crate) fn held_by(&self, id: NodeId) -> Vec<GroupId> {
-        let batch = &self.update.batch;
-        let is_held =
-            |row: &&Row| row.is_accepted() && batch.dictionary().node(row.holder()).0 == id;
-        batch
-            .rows()
-            .iter()
-            .filter(is_held)
-            .map(Row::group)
-            .collect()
     }
 }
 

@@ -21,17 +21,14 @@ impl Leaders {
     /// The leaders of a cluster that starts with existing leases: the holder of each lease leads
     /// its group, if it has a replica of that group.
     pub(crate) fn of_holders(catalog: &Catalog, leases: &LeaseBatch) -> Self {
-        let holders = leases.rows().iter().map(|row| {
-            (
-                row.group(),
-                leases.dictionary().node(row.holder()).1.clone(),
-            )
-        });
-        Self(
-            holders
-                .filter(|(group, name)| catalog.has_replica_on(*group, name))
-                .collect(),
-        )
+        let mut leaders = Self::default();
+        for row in leases.rows() {
+            let (_, name) = leases.dictionary().node(row.holder());
+            if catalog.has_replica_on(row.group(), name) {
+                leaders.set(row.group(), name.clone());
+            }
+        }
+        leaders
     }
 
     pub(crate) fn set(&mut self, group: GroupId, name: NodeName) {

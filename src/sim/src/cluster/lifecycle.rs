@@ -52,11 +52,11 @@ impl Cluster {
             None => node.restarted_at = Some(self.ctx.now),
         }
         let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
-        if !node.uses_push() {
+        if !node.uses_push {
             node.join(&mut self.ctx, id);
         }
         self.ctx.emit(ClusterEvent::NodeUp(incarnation));
-        if let Some(batch) = self.store.latest().cloned() {
+        if let Some(batch) = self.store.latest.clone() {
             self.stream_to_node(index, batch);
         }
         self.step_connected_node(index, |_, _| {});
@@ -172,23 +172,14 @@ impl Cluster {
             // After announcing its stop, the node keeps running until its leases have expired, so
             // its downtime begins that much later.
             next_at += timings.lease_interval + timings.max_skew;
-            self.ctx.schedule(
-                at,
-                Event::NodeLeaves {
-                    index,
-                    downtime,
-                    exchange_version,
-                },
-            );
+            let leaves = Event::NodeLeaves {
+                index,
+                downtime,
+                exchange_version,
+            };
+            self.ctx.schedule(at, leaves);
         } else if let Some(exchange_version) = exchange_version {
-            let process = Process::Node(index);
-            self.ctx.schedule(
-                at,
-                Event::Upgraded {
-                    process,
-                    exchange_version,
-                },
-            );
+            self.schedule_upgrade(Process::Node(index), at, exchange_version);
             self.ctx.schedule(at + downtime, Event::NodeUp(index));
         } else {
             self.restart_node(index, at - self.ctx.now, downtime);
@@ -223,13 +214,11 @@ impl Cluster {
     pub(super) fn check_membership(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
-            let (Some(id), false) = (node.id(), node.uses_push()) else {
+            let Some(id) = node.watcher_id() else {
                 continue;
             };
             let is_member = self.topology.id_of(&node.name) == Some(id);
-            let ctx = &mut self.ctx;
-            let network = &self.network;
-            if node.check_membership(ctx, network, id, is_member) {
+            if node.check_membership(&mut self.ctx, &self.network, id, is_member) {
                 self.on_node_left(index, id);
             }
         }
@@ -268,11 +257,8 @@ impl Cluster {
         let delay = u32::from(starts_later) * 2 * self.ctx.scenario.network.max_request();
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
-        driver.start(
-            &self.ctx,
-            self.first_catalog.clone(),
-            !self.had_active_driver,
-        );
+        let is_new_cluster = !self.had_active_driver;
+        driver.start(&self.ctx, self.first_catalog.clone(), is_new_cluster);
         driver.schedule_first_inputs(&mut self.ctx, &self.topology, delay);
     }
 
@@ -326,13 +312,7 @@ impl Cluster {
         for index in 0..self.drivers.len() {
             let process = Process::Driver(index);
             if target.covers(process) {
-                self.ctx.schedule(
-                    at,
-                    Event::Upgraded {
-                        process,
-                        exchange_version,
-                    },
-                );
+                self.schedule_upgrade(process, at, exchange_version);
                 self.ctx.schedule(at + downtime, Event::DriverUp(index));
                 at = at + downtime + self.startup_time() + timings.takeover;
                 driver_wait = Waits::of(timings).expiry();
@@ -347,12 +327,17 @@ impl Cluster {
         at
     }
 
+    fn schedule_upgrade(&mut self, process: Process, at: ClusterTime, exchange_version: Version) {
+        let upgraded = Event::Upgraded {
+            process,
+            exchange_version,
+        };
+        self.ctx.schedule(at, upgraded);
+    }
+
     /// Stops a process for an upgrade. From its next start on, it supports the exchange up to
-    /// `exchange_version`. Does nothing if the scenario's `heal` has already ended all faults.
+    /// `exchange_version`.
     pub(super) fn upgrade(&mut self, process: Process, exchange_version: Version) {
-        if self.healed_at.is_some() {
-            return;
-        }
         match process {
             Process::Node(index) => {
                 self.crash_node(index);

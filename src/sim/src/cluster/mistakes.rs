@@ -109,12 +109,7 @@ pub(super) fn follows_stray_driver(
     // The node gets only the driver's first packet, the `Welcome`. The driver's next packet would
     // refuse the node. That packet is left out, to test that the node itself notices that the
     // driver belongs to the wrong cluster or generation.
-    node.on_received(
-        now,
-        index,
-        &endpoint
-            .poll_transmit(driver_now, ctx.now, 0)
-            .unwrap_or_default(),
-    );
+    let welcome = endpoint.poll_transmit(driver_now, ctx.now, 0);
+    node.on_received(now, index, &welcome.unwrap_or_default());
     node.close_reason(index).is_none()
 }

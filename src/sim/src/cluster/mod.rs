@@ -82,6 +82,7 @@ use leasehold_driver::store_call::CallId;
 use leasehold_exchange::stats::TrafficCounts;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::dictionary::DictionaryNode;
+use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
@@ -101,7 +102,7 @@ use crate::cluster::clients::Clients;
 pub use crate::cluster::clients::{READ_COST, WRITE_COST};
 use crate::cluster::connections::Connections;
 use crate::cluster::context::Context;
-use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::leaders::Leaders;
 use crate::cluster::network::Network;
 use crate::cluster::ongoing::OngoingOperations;
@@ -198,13 +199,10 @@ impl Cluster {
     /// Starts a new cluster as the scenario describes it. The caller must have validated the
     /// scenario.
     pub(crate) fn new(scenario: Scenario, started_at: ClusterTime) -> Self {
-        let leases = scenario
-            .initial_state
-            .as_ref()
-            .map(|state| state.leases.clone());
+        let state = scenario.initial_state.as_ref();
+        let leases = state.map(|state| state.leases.clone()).unwrap_or_default();
         let catalog = Arc::new(scenario.catalog());
         let progress = Progress::new(&scenario, started_at);
-        let leases = leases.unwrap_or_default();
         Self {
             target_rng: None,
             ..Self::restore(catalog, scenario, progress, &leases, false)
@@ -317,7 +315,7 @@ impl Cluster {
             let drawn = self.ctx.draw_node_id();
             let id = ids.get(&node.name).copied().unwrap_or(drawn);
             let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
-            if !node.uses_push() {
+            if !node.uses_push {
                 self.topology.add_node(incarnation);
             }
         }
@@ -473,14 +471,14 @@ impl Cluster {
     /// watch the store get these leases without a network delay, because the cluster is meant to be
     /// running already.
     pub(crate) fn on_initial_leases(&mut self, event: &WatchedRevision) {
-        let Some(batch) = self.store.on_watch(event) else {
+        let Some(update) = self.store.on_watch(event) else {
             return;
         };
-        self.on_stored_leases(&batch.update.batch, false);
+        self.on_stored_leases(&update.batch, false);
 
         for (index, node) in self.nodes.iter().enumerate() {
-            if let (Some(id), false) = (node.id(), node.uses_push()) {
-                let batch = batch.clone();
+            if let Some(id) = node.watcher_id() {
+                let batch = update.clone();
                 self.ctx
                     .schedule(self.ctx.now, Event::Watch { index, id, batch });
             }
@@ -505,14 +503,11 @@ impl Cluster {
     }
 
     /// Tells the cluster that a writer which is not a driver has stored `revision`. The simulated
-    /// store is then busy for the `duration` of that write. Returns the earliest time at which the
-    /// store can send the revision to its watchers.
-    pub(crate) fn complete_concurrent_write(
-        &mut self,
-        duration: Duration,
-        revision: Revision,
-    ) -> ClusterTime {
-        self.store.occupy(&mut self.ctx, duration, Some(revision))
+    /// store is then busy for its median latency. Returns the earliest time at which the store can
+    /// send the revision to its watchers.
+    pub(crate) fn complete_concurrent_write(&mut self, revision: Revision) -> ClusterTime {
+        let latency = self.ctx.scenario.network.store_latency;
+        self.store.occupy(&mut self.ctx, latency, Some(revision))
     }
 
     /// Passes in a revision that the caller has got from its watch of the store. The simulated
@@ -568,7 +563,7 @@ impl Cluster {
             Event::RequestsEnd { index, groups, .. } => self.end_requests(index, &groups),
             Event::Watch { index, batch, .. } => {
                 self.changed_nodes.push(index);
-                self.nodes[index].on_batch(&mut self.ctx, &batch);
+                self.nodes[index].on_batch(&mut self.ctx, batch);
             }
             // The event says up to which time the node has received all batches. Only a client that
             // looks up the holder for a future time would need that, and no such client is
@@ -584,20 +579,14 @@ impl Cluster {
             // Operations such as `restart-storm` queue all their stops in advance. A stop that
             // comes after the scenario's `heal` is skipped, because all faults must have ended by
             // then.
-            Event::NodeDown(index) => {
-                if self.healed_at.is_none() {
-                    self.crash_node(index);
-                }
-            }
+            Event::NodeDown(_) | Event::NodeLeaves { .. } | Event::Upgraded { .. }
+                if self.healed_at.is_some() => {}
+            Event::NodeDown(index) => self.crash_node(index),
             Event::NodeLeaves {
                 index,
                 downtime,
                 exchange_version,
-            } => {
-                if self.healed_at.is_none() {
-                    self.shut_down_node(index, downtime, exchange_version);
-                }
-            }
+            } => self.shut_down_node(index, downtime, exchange_version),
             Event::Joined { index, id } => self.on_node_joined(index, id),
             Event::Left { index, id } => self.on_node_left(index, id),
             Event::DriverUp(index) => self.start_driver(index),
@@ -680,8 +669,8 @@ impl Cluster {
     fn have_leases_expired_without_driver(&self) -> bool {
         let is_away =
             |driver: &SimulatedDriver| driver.running.is_none() || driver.mailbox.is_paused();
-        let has_expired = |watched: &WatchedBatch| {
-            let mut expirations = watched.update.batch.expirations();
+        let has_expired = |watched: &LeaseUpdate| {
+            let mut expirations = watched.batch.expirations();
             expirations.any(|expiration| expiration.time() <= self.now())
         };
         self.drivers.iter().all(is_away) && self.watched_batch().is_some_and(has_expired)
@@ -715,7 +704,7 @@ impl Cluster {
             }
             Event::Replied { incarnation, .. }
             | Event::Synced { incarnation, .. }
-            | Event::WatchSent { incarnation, .. } => self.store.is_incarnation(*incarnation),
+            | Event::WatchSent { incarnation, .. } => self.store.incarnation == *incarnation,
             _ => true,
         }
     }

@@ -55,7 +55,7 @@ pub(crate) struct Network {
     /// For each process, the ordered stream in which it receives events from the store, such as
     /// stored revisions.
     streams: BTreeMap<Process, OrderedStream>,
-    counts: MessageCounts,
+    pub counts: MessageCounts,
 }
 
 /// A fault of all links from some processes to others.
@@ -220,10 +220,6 @@ impl Network {
     pub(crate) fn is_cut(&self, from: Process, to: Process) -> bool {
         let mut faults = self.faults_on(from, to);
         faults.any(|fault| matches!(fault.kind, FaultKind::Cut | FaultKind::Clog))
-    }
-
-    pub(crate) fn counts(&self) -> MessageCounts {
-        self.counts
     }
 
     /// Sends a message. The network may delay, lose or duplicate it.
@@ -523,37 +519,25 @@ mod tests {
 
     #[test]
     fn faults_lose_duplicate_and_delay_messages() {
-        let count = |kind, affected: fn(&Delivery) -> bool| {
-            deliveries(kind).into_iter().filter(affected).count()
+        let count = |kind, is_affected: fn(Option<Duration>) -> bool| {
+            let delays = deliveries(kind)
+                .into_iter()
+                .map(|delivery| delivery.message);
+            delays.filter(|delay| is_affected(*delay)).count()
         };
-        assert_eq!(
-            count(FaultKind::Cut, |delivery| delivery.message.is_none()),
-            1000
-        );
-        let lost = count(FaultKind::Lose(30), |delivery| delivery.message.is_none());
+        assert_eq!(count(FaultKind::Cut, |delay| delay.is_none()), 1000);
+        let lost = count(FaultKind::Lose(30), |delay| delay.is_none());
         assert!((250..350).contains(&lost), "{lost}");
-        let duplicated = count(FaultKind::Duplicate(30), |delivery| {
-            delivery.duplicate.is_some()
-        });
+        let copies = deliveries(FaultKind::Duplicate(30)).into_iter();
+        let duplicated = copies.filter_map(|delivery| delivery.duplicate).count();
         assert!((250..350).contains(&duplicated), "{duplicated}");
-        assert!(
-            count(FaultKind::Reorder(500 * MICROSECOND), |delivery| delivery
-                .message
-                > Some(400 * MICROSECOND))
-                > 0
-        );
-        assert!(
-            count(FaultKind::Reorder(500 * MICROSECOND), |delivery| delivery
-                .message
-                < Some(100 * MICROSECOND))
-                > 0
-        );
-        let slow = count(FaultKind::Slow(500 * MICROSECOND), |delivery| {
-            delivery.message == Some(500 * MICROSECOND)
-        });
-        assert_eq!(slow, 1000);
-        let clogged = count(FaultKind::Clog, |delivery| {
-            delivery.message == Some(600_000 * MICROSECOND)
+        let reorder = FaultKind::Reorder(500 * MICROSECOND);
+        assert!(count(reorder, |delay| delay > Some(400 * MICROSECOND)) > 0);
+        assert!(count(reorder, |delay| delay < Some(100 * MICROSECOND)) > 0);
+        let slow = FaultKind::Slow(500 * MICROSECOND);
+        assert_eq!(count(slow, |delay| delay == Some(500 * MICROSECOND)), 1000);
+        let clogged = count(FaultKind::Clog, |delay| {
+            delay == Some(600_000 * MICROSECOND)
         });
         assert_eq!(clogged, 1000);
     }

@@ -6,7 +6,6 @@
 //! This file also ends all faults at the scenario's `heal` time. If you add a fault that lasts for
 //! a while, end it there too.
 
-use std::fmt;
 use std::time::Duration;
 
 use leasehold_format::model::ids::GroupId;
@@ -160,21 +159,16 @@ impl Cluster {
                 }
                 self.store.restore(&mut self.ctx, operation.age(), downtime);
             }
+            Action::DeleteKeys | Action::DamageKey | Action::ConcurrentWrite
+                if !self.store.accepts_writes(self.ctx.now) => {}
             Action::DeleteKeys => {
-                if self.store.accepts_writes(self.ctx.now) {
-                    self.ctx
-                        .outputs
-                        .push(ClusterOutput::DeleteKeys(operation.prefix().to_owned()));
-                }
+                let deletion = ClusterOutput::DeleteKeys(operation.prefix().to_owned());
+                self.ctx.outputs.push(deletion);
             }
             Action::DamageKey => {
-                if self.store.accepts_writes(self.ctx.now) {
-                    let damage = ClusterOutput::DamageKey(
-                        operation.prefix().to_owned(),
-                        self.ctx.rng.random(),
-                    );
-                    self.ctx.outputs.push(damage);
-                }
+                let drawn = self.ctx.rng.random();
+                let damage = ClusterOutput::DamageKey(operation.prefix().to_owned(), drawn);
+                self.ctx.outputs.push(damage);
             }
             Action::SlowStore => {
                 self.store.faults.delay = operation.delay().floor_micros();
@@ -183,11 +177,8 @@ impl Cluster {
             Action::StallStore => self.pause(Process::Store, duration),
             Action::FillStore => self.store.faults.full_until = end,
             Action::ConcurrentWrite => {
-                if self.store.accepts_writes(self.ctx.now) {
-                    let drawn = self.ctx.rng.random();
-                    let write = ClusterOutput::ConcurrentWrite(drawn);
-                    self.ctx.outputs.push(write);
-                }
+                let drawn = self.ctx.rng.random();
+                self.ctx.outputs.push(ClusterOutput::ConcurrentWrite(drawn));
             }
             Action::DropAck => self.store.faults.drop_acks(operation.count()),
             Action::CompactHistory => self.store.compact(&mut self.ctx),
@@ -224,8 +215,11 @@ impl Cluster {
             }
             Action::Hotspot => {
                 let node = self.select_node(operation);
-                if let (Some(id), Some(latest)) = (self.nodes[node].id(), self.store.latest()) {
-                    let held = latest.held_by(id);
+                if let (Some(id), Some(latest)) = (self.nodes[node].id(), &self.store.latest) {
+                    let batch = &latest.batch;
+                    let is_held = |row: &&Row| row.is_accepted() && batch.holder_id(row) == id;
+                    let rows = batch.rows().iter().filter(is_held);
+                    let held: Vec<_> = rows.map(Row::group).collect();
                     self.clients.add_hotspot(self.ctx.now, &held, operation);
                 }
             }
@@ -437,13 +431,11 @@ impl Cluster {
         let nodes = self
             .nodes
             .iter_mut()
-            .enumerate()
-            .map(|(index, node)| (Process::Node(index), &mut node.clock));
+            .map(|node| (Process::Node(node.index), &mut node.clock));
         let drivers = self
             .drivers
             .iter_mut()
-            .enumerate()
-            .map(|(index, driver)| (Process::Driver(index), &mut driver.clock));
+            .map(|driver| (Process::Driver(driver.index), &mut driver.clock));
         for (_, clock) in nodes
             .chain(drivers)
             .filter(|(process, _)| target.covers(*process))
@@ -497,10 +489,8 @@ impl Cluster {
     /// it can also happen that one node and one driver crash for good, and the cluster must then
     /// recover without them.
     pub(super) fn heal(&mut self) {
-        let pending_until = self
-            .network
-            .last_stream_arrival()
-            .max(self.store.busy_until());
+        let last_arrival = self.network.last_stream_arrival();
+        let pending_until = last_arrival.max(self.store.busy_until);
         self.healed_at = Some(self.ctx.now.max(pending_until));
         self.ctx.emit(ClusterEvent::Healed);
         self.network.heal(self.ctx.now);
@@ -589,15 +579,6 @@ pub enum ClusterRequest {
     Operation(Box<Operation>),
 }
 
-impl fmt::Display for ClusterRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Command(command) => command.fmt(f),
-            Self::Operation(operation) => operation.fmt(f),
-        }
-    }
-}
-
 #[doc(hidden)]
 impl Cluster {
     /// Executes a request at the time `at`, or at the time of the next event if that is earlier.
@@ -630,11 +611,8 @@ impl Cluster {
             ClusterRequest::Operation(operation) => {
                 self.check_operation(&operation)?;
                 if let Some(change) = self.change_of(&operation) {
-                    self.send_command(
-                        self.select_driver(&operation),
-                        id,
-                        AdminCommand::Change(change),
-                    );
+                    let driver = self.select_driver(&operation);
+                    self.send_command(driver, id, AdminCommand::Change(change));
                     self.ctx.emit(ClusterEvent::OperationExecuted(operation));
                 } else {
                     self.run_requested_operation(&operation);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input, Output};
 use leasehold_driver::{DriverInput, DriverOutput};
+use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::LeaseGranted;
@@ -26,7 +27,7 @@ use rand::RngExt;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::Context;
-use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::process::{NodeProcess, node_index};
 
 /// A driver halts if it can't read the stored leases. This is the time until the simulator starts
@@ -113,12 +114,8 @@ impl Cluster {
                     StoreRequest::ReadRecord | StoreRequest::CheckOutages(_)
                 );
                 self.send_with_rng_for(is_poll, |cluster| {
-                    cluster.drivers[index].send_request(
-                        &mut cluster.ctx,
-                        &mut cluster.network,
-                        id,
-                        request,
-                    );
+                    let driver = &mut cluster.drivers[index];
+                    driver.send_request(&mut cluster.ctx, &mut cluster.network, id, request);
                 });
             }
             Output::Offers(id, offers) => self.offer_leases(index, id, offers),
@@ -151,7 +148,7 @@ impl Cluster {
                     for driver in self
                         .drivers
                         .iter_mut()
-                        .filter_map(|driver| driver.running.as_mut())
+                        .flat_map(|driver| &mut driver.running)
                     {
                         driver.set_new_cluster(false);
                     }
@@ -189,7 +186,7 @@ impl Cluster {
     /// Sends offers to a node that watches the store, each in a separate message. They are dropped
     /// if no such node is up under this id.
     fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
-        let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
+        let is_receiver = |node: &NodeProcess| node.watcher_id() == Some(id);
         let Some(index) = self.nodes.iter().position(is_receiver) else {
             return;
         };
@@ -318,10 +315,9 @@ impl Cluster {
 
     /// Sends a stored batch to a node in its ordered stream, if the node is up and watches the
     /// store.
-    pub(super) fn stream_to_node(&mut self, index: usize, batch: WatchedBatch) {
-        let node = &self.nodes[index];
-        if let (Some(id), false) = (node.id(), node.uses_push()) {
-            let revision = Some(batch.update.revision);
+    pub(super) fn stream_to_node(&mut self, index: usize, batch: Arc<LeaseUpdate>) {
+        if let Some(id) = self.nodes[index].watcher_id() {
+            let revision = Some(batch.revision);
             let event = Event::Watch { index, id, batch };
             self.stream(Process::Node(index), revision, event);
         }
@@ -332,8 +328,6 @@ impl Cluster {
         if !self.store.is_up() {
             return;
         }
-        let nodes = &self.nodes;
-        let drivers = &self.drivers;
         let store = &self.store;
         // If history compaction has deleted revisions that a watcher has not received yet, the
         // watcher gets the current state instead: a node gets the latest batch, and a driver gets
@@ -342,19 +336,18 @@ impl Cluster {
             Process::Store => None,
             Process::Node(index) => Some(Event::Watch {
                 index,
-                id: nodes.get(index)?.id()?,
-                batch: store.latest()?.clone(),
+                id: self.nodes.get(index)?.id()?,
+                batch: store.latest.clone()?,
             }),
-            Process::Driver(index) => Some(drivers.get(index)?.event(Input::Observed {
+            Process::Driver(index) => Some(self.drivers.get(index)?.event(Input::Observed {
                 epoch: Some(store.epoch()),
                 heartbeat: None,
                 reached_nodes: None,
                 waits: None,
             })),
         };
-        let compacted = store.compacted_revision();
         self.network
-            .resume_streams(&mut self.ctx, compacted, reread);
+            .resume_streams(&mut self.ctx, store.compacted_revision, reread);
     }
 
     pub(super) fn publish_topology(&mut self) {
@@ -389,8 +382,7 @@ impl Cluster {
             return;
         };
         for index in 0..self.nodes.len() {
-            let node = &self.nodes[index];
-            if let (Some(id), false) = (node.id(), node.uses_push()) {
+            if let Some(id) = self.nodes[index].watcher_id() {
                 let event = Event::Progress { index, id, time };
                 self.stream(Process::Node(index), None, event);
             }
@@ -414,7 +406,7 @@ impl Cluster {
         }
         let time = HybridTimestamp::from_time(self.ctx.now);
         for request in self.clients.draw_requests(&self.ctx, self.catalog.tables()) {
-            let batch = self.store.latest().map(|latest| &latest.update.batch);
+            let batch = self.watched_batch().map(|latest| &latest.batch);
             let node = batch.and_then(|batch| route(batch, request.group, time));
             let index = node.and_then(|name| node_index(&self.nodes, name));
             let is_served =

@@ -132,11 +132,8 @@ impl Cluster {
         let position = self.progress.position_at(self.ctx.now);
         for next in std::mem::take(&mut self.progress.waiting) {
             let operation = &self.ctx.scenario.operations[next.operation];
-            let is_due = next.position <= position
-                && operation
-                    .on
-                    .is_some_and(|trigger| occurred.contains(&trigger));
-            if is_due {
+            let has_occurred = |trigger| occurred.contains(&trigger);
+            if next.position <= position && operation.on.is_some_and(has_occurred) {
                 let delay = operation.after.unwrap_or_default().floor_micros();
                 self.schedule_operation(next.operation, position.saturating_add(delay));
             } else {
@@ -185,11 +182,8 @@ impl Cluster {
         self.progress.executed += 1;
         self.progress_changes += 1;
         let target = self.check_target(&operation);
-        let waiting_driver = self.select_driver(&operation).filter(|_| {
-            operation
-                .point
-                .is_some_and(|point| point != CrashPoint::Now)
-        });
+        let waits_for_point = operation.point.unwrap_or_default() != CrashPoint::Now;
+        let waiting_driver = self.select_driver(&operation).filter(|_| waits_for_point);
         let effect = self.run_operation(&operation);
         match (&effect, waiting_driver) {
             // The answer of the driver decides whether a command has happened.
@@ -280,14 +274,12 @@ impl Cluster {
                 until: position.saturating_add(self.trusted_in(&node.name)?),
             })
         });
+        let elapsed = self.ctx.now - self.started_at();
         Progress {
             position,
             distrusted: distrusted.collect(),
             time: self.ctx.now,
-            pause: self
-                .progress
-                .pause
-                .saturating_sub(self.ctx.now - self.started_at()),
+            pause: self.progress.pause.saturating_sub(elapsed),
             had_active_driver: self.progress.had_active_driver || self.had_active_driver,
             ..self.progress.clone()
         }

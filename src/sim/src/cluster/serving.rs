@@ -53,7 +53,7 @@ pub struct ServingState {
     leased_at_start: BTreeMap<ClusterTime, Vec<GroupId>>,
     /// How many leases have lapsed: they expired on the clock of a running holder, although they
     /// should have been renewed.
-    expiries: u64,
+    pub(crate) expiries: u64,
     first_all_served_at: Option<ClusterTime>,
     updated_at: ClusterTime,
     /// Combines the partitions that became unserved at about the same time into outages.
@@ -516,12 +516,6 @@ impl ServingState {
         ends.max().filter(|end| *end <= now)
     }
 
-    /// How many leases have lapsed: their holder was running, but got no renewal before the
-    /// expiration.
-    pub(crate) fn expiries(&self) -> u64 {
-        self.expiries
-    }
-
     /// How many partitions no node served at the last update, including new ones that have never
     /// been served.
     pub fn unserved_count(&self) -> usize {
@@ -610,16 +604,12 @@ impl ServingState {
     /// Begins an outage for each partition that had a valid lease when the simulation started, if
     /// that lease has expired by `now` and no node has served the partition yet.
     fn interrupt_overdue_groups(&mut self, now: ClusterTime) {
-        while let Some(entry) = self
-            .leased_at_start
-            .first_entry()
-            .filter(|entry| *entry.key() <= now)
+        while let Some(entry) = self.leased_at_start.first_entry()
+            && *entry.key() <= now
         {
             for group in entry.remove() {
-                if let Some(unserved) = self
-                    .unserved
-                    .get(&group)
-                    .filter(|unserved| !unserved.was_served)
+                if let Some(unserved) = self.unserved.get(&group)
+                    && !unserved.was_served
                 {
                     self.interrupt(group, unserved.since);
                 }

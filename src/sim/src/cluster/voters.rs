@@ -95,26 +95,19 @@ impl Voters {
             let is_reached =
                 |voter: &Process| *voter == leader || !network.is_severed(leader, *voter);
             let lost = voters - working.clone().filter(is_reached).count();
-            let majority =
-                scenario
-                    .world_rules()
-                    .store_majority(voters as u32, voters as u32, lost);
-            majority == StoreMajority::Lost
+            let rules = scenario.world_rules();
+            rules.store_majority(voters as u32, voters as u32, lost) == StoreMajority::Lost
         })
     }
 
     /// Whether the store has no working leader: the leader's node has stopped or is paused, and no
     /// other driver has taken over yet. Always false if the drivers are separate processes.
     pub(crate) fn is_leader_away(&self, drivers: &[SimulatedDriver]) -> bool {
-        self.leader.is_some_and(
-            |ElectedDriver {
-                 index, incarnation, ..
-             }| {
-                let driver = self.host_of(index).and(drivers.get(index));
-                driver.is_some_and(|driver| {
-                    driver.incarnation != incarnation || driver.mailbox.is_paused()
-                })
-            },
-        )
+        self.leader.is_some_and(|leader| {
+            let driver = self.host_of(leader.index).and(drivers.get(leader.index));
+            driver.is_some_and(|driver| {
+                driver.incarnation != leader.incarnation || driver.mailbox.is_paused()
+            })
+        })
     }
 }

@@ -74,7 +74,9 @@ pub(super) struct Bars {
     until: Option<Duration>,
     bars: VecDeque<Bar>,
     bytes: usize,
-    complete_from: Duration,
+    /// The time from which the chart is complete. Old bars are dropped when the chart gets too
+    /// large, and this is the latest end of any dropped bar. Zero if none was dropped.
+    pub complete_from: Duration,
 }
 
 impl Bar {
@@ -120,12 +122,6 @@ impl Bars {
         }
     }
 
-    /// The time from which the chart is complete. Old bars are dropped when the chart gets too
-    /// large, and this is the latest end of any dropped bar. Zero if none was dropped.
-    pub(super) fn complete_from(&self) -> Duration {
-        self.complete_from
-    }
-
     pub(super) fn into_sorted(self) -> Vec<Bar> {
         let mut bars = Vec::from(self.bars);
         bars.sort_by_key(|bar| bar.from);
@@ -144,18 +140,12 @@ mod tests {
         let day = Duration::from_secs(86_400);
         let mut bars = Bars::new(Duration::ZERO, None);
         for at in (0..50_000).map(|index| day + index * MICROSECOND) {
-            let bar = Bar::new(
-                BarKind::GroupOutage,
-                String::new(),
-                at,
-                "interrupted".to_owned(),
-            );
-            bars.push(Bar {
-                budget: Some(at),
-                ..bar
-            });
+            let text = "interrupted".to_owned();
+            let mut bar = Bar::new(BarKind::GroupOutage, String::new(), at, text);
+            bar.budget = Some(at);
+            bars.push(bar);
         }
-        let complete_from = bars.complete_from();
+        let complete_from = bars.complete_from;
         let bars = bars.into_sorted();
         assert_eq!(bars[0].from, complete_from + MICROSECOND);
         assert!(serde_json::to_vec(&bars).unwrap().len() <= MAX_BYTES);

@@ -88,7 +88,7 @@ impl SeedChart {
         Ok(Some(Self {
             end: result.elapsed,
             processes,
-            bars_complete_from: bars.complete_from(),
+            bars_complete_from: bars.complete_from,
             bars: bars.into_sorted(),
             events,
             omitted_events,

@@ -20,10 +20,8 @@ const MAX_NAMED_PEERS: usize = 3;
 /// the nodes.
 pub(super) fn all(cluster: &Cluster) -> impl Iterator<Item = Process> + use<> {
     let drivers = (0..cluster.drivers().len()).map(Process::Driver);
-    [Process::Store]
-        .into_iter()
-        .chain(drivers)
-        .chain((0..cluster.nodes().len()).map(Process::Node))
+    let nodes = (0..cluster.nodes().len()).map(Process::Node);
+    [Process::Store].into_iter().chain(drivers).chain(nodes)
 }
 
 pub(super) fn count_paused(cluster: &Cluster) -> usize {
@@ -122,7 +120,7 @@ pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
 fn link_faults(cluster: &Cluster, process: Process) -> BTreeMap<&'static str, Vec<Process>> {
     let is_peer = |peer: &Process| match (process, peer) {
         (Process::Driver(_), Process::Store) | (Process::Node(_), Process::Driver(_)) => true,
-        (Process::Node(index), Process::Store) => !cluster.nodes()[index].uses_push(),
+        (Process::Node(index), Process::Store) => !cluster.nodes()[index].uses_push,
         _ => false,
     };
     let effects = |from, to| cluster.network().effects_on(from, to, cluster.now());

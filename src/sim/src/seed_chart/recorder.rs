@@ -120,18 +120,14 @@ impl<'a> ChartRecorder<'a> {
     /// processes, and all bars.
     pub(super) fn finish(mut self, end: Duration) -> (Vec<String>, Bars) {
         self.end_lease(end);
-        let names = self
-            .lanes
-            .iter()
-            .map(|[role, _]| role.process.clone())
-            .collect();
-        for bar in self
-            .lanes
-            .into_iter()
-            .flatten()
-            .filter(|bar| !bar.text.is_empty())
-        {
-            self.bars.push(Bar { to: end, ..bar });
+        let mut names = Vec::new();
+        for [role, faults] in self.lanes {
+            names.push(role.process.clone());
+            for bar in [role, faults] {
+                if !bar.text.is_empty() {
+                    self.bars.push(Bar { to: end, ..bar });
+                }
+            }
         }
         for guards in self.guards.into_values() {
             self.bars.push(guards.bar);
@@ -173,19 +169,12 @@ impl<'a> ChartRecorder<'a> {
 
     fn add_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let now = elapsed(cluster, cluster.now());
-        let mut bar = Bar::new(
-            BarKind::Operation,
-            String::new(),
-            now,
-            operation.to_string(),
-        );
+        let text = operation.to_string();
+        let mut bar = Bar::new(BarKind::Operation, String::new(), now, text);
         if operation.action.takes(Parameter::For) {
             let end = now.saturating_add(operation.duration());
-            bar.to = cluster
-                .scenario()
-                .heal
-                .map_or(end, |heal| end.min(heal))
-                .floor_micros();
+            let heal = cluster.scenario().heal;
+            bar.to = heal.map_or(end, |heal| end.min(heal)).floor_micros();
         }
         self.bars.push(bar);
     }
@@ -238,12 +227,9 @@ impl<'a> ChartRecorder<'a> {
         end: Option<ClusterTime>,
     ) {
         if let Some((_, guard)) = guards.iter().find(|(group, _)| Some(*group) == self.group) {
-            let until = elapsed(
-                cluster,
-                end.map_or(guard.deadline, |end| end.min(guard.deadline)),
-            );
+            let until = end.map_or(guard.deadline, |end| end.min(guard.deadline));
             let known = self.add_guard(cluster, node, *guard);
-            known.kept_until = known.kept_until.max(until);
+            known.kept_until = known.kept_until.max(elapsed(cluster, until));
         }
     }
 }
@@ -300,18 +286,14 @@ impl Observer for ChartRecorder<'_> {
         } else {
             BarKind::Offer
         };
-        if self
-            .lease
-            .as_ref()
-            .is_some_and(|(start, bar)| *start != lease.start || bar.kind != kind)
+        if let Some((start, bar)) = &self.lease
+            && (*start != lease.start || bar.kind != kind)
         {
             self.end_lease(now);
         }
         let (_, bar) = self.lease.get_or_insert_with(|| {
-            (
-                lease.start,
-                Bar::new(kind, lease.holder_name.to_string(), now, String::new()),
-            )
+            let holder = lease.holder_name.to_string();
+            (lease.start, Bar::new(kind, holder, now, String::new()))
         });
         let state = match (lease.accepted, lease.prolongable) {
             (false, _) => "offered",
@@ -339,12 +321,8 @@ impl Observer for ChartRecorder<'_> {
                 } else {
                     "all faults end"
                 };
-                self.bars.push(Bar::new(
-                    BarKind::Operation,
-                    String::new(),
-                    now,
-                    text.to_owned(),
-                ));
+                let bar = Bar::new(BarKind::Operation, String::new(), now, text.to_owned());
+                self.bars.push(bar);
             }
             ClusterEvent::ServingStarted(starts) => self.just_ended.extend(
                 starts
@@ -432,11 +410,8 @@ impl CheckObserver for ChartRecorder<'_> {
 impl OutageBar {
     fn into_bar(mut self) -> Bar {
         if self.bar.kind == BarKind::Outage {
-            self.bar.text = format!(
-                "{} {}",
-                counted(self.partitions, "partition"),
-                self.bar.text
-            );
+            let partitions = counted(self.partitions, "partition");
+            self.bar.text = format!("{partitions} {}", self.bar.text);
         }
         self.bar
     }

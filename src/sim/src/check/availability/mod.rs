@@ -261,10 +261,8 @@ impl AvailabilityCheck {
         let nodes = replicas.iter().copied().chain(outage.server());
         nodes
             .map(|node| model.allowances.of_node(node).delays_until)
-            .fold(
-                own.max(model.allowances.cluster.delays_until),
-                ClusterTime::max,
-            )
+            .fold(own, ClusterTime::max)
+            .max(model.allowances.cluster.delays_until)
     }
 
     /// For how long an outage may last even if no fault has set a later deadline. Normally this is
@@ -348,13 +346,8 @@ mod tests {
             last_server: None,
         };
         let check = AvailabilityCheck::default();
-        assert_eq!(
-            check.deadline(&model, outage, at_us(100), false, &[0]),
-            at_us(110)
-        );
-        assert_eq!(
-            check.deadline(&model, outage, at_us(100), false, &[0, 1]),
-            at_us(500)
-        );
+        let deadline = |replicas| check.deadline(&model, outage, at_us(100), false, replicas);
+        assert_eq!(deadline(&[0]), at_us(110));
+        assert_eq!(deadline(&[0, 1]), at_us(500));
     }
 }

@@ -66,19 +66,13 @@ mod tests {
         let us = Duration::from_micros;
         let group = "table/1/0".parse().unwrap();
         let mut outages = RepeatedOutages::default();
-        assert_eq!(
-            outages.merge(group, at_us(100), at_us(110), us(10)),
-            at_us(100)
-        );
-        assert_eq!(
-            outages.merge(group, at_us(119), at_us(130), us(10)),
-            at_us(100)
-        );
+        let merge = |outages: &mut RepeatedOutages, since, now| {
+            outages.merge(group, at_us(since), at_us(now), us(10))
+        };
+        assert_eq!(merge(&mut outages, 100, 110), at_us(100));
+        assert_eq!(merge(&mut outages, 119, 130), at_us(100));
         assert_eq!(outages.first_start(group, at_us(119)), at_us(100));
         assert_eq!(outages.first_start(group, at_us(140)), at_us(140));
-        assert_eq!(
-            outages.merge(group, at_us(140), at_us(150), us(10)),
-            at_us(140)
-        );
+        assert_eq!(merge(&mut outages, 140, 150), at_us(140));
     }
 }

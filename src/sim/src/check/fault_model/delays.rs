@@ -64,21 +64,10 @@ mod tests {
         let mut delays = RecentDelays::default();
         delays.update(at_us(100), &slow_store(us(8)), us(10));
         delays.update(at_us(110), &slow_store(us(3)), us(5));
-        assert_eq!(
-            delays.at(at_us(120)),
-            Some(Delays {
-                store: us(8),
-                link: us(0)
-            })
-        );
+        let link = Duration::ZERO;
+        assert_eq!(delays.at(at_us(120)), Some(Delays { store: us(8), link }));
         assert_eq!(delays.at(at_us(121)), None);
         delays.update(at_us(121), &slow_store(us(3)), us(5));
-        assert_eq!(
-            delays.at(at_us(121)),
-            Some(Delays {
-                store: us(3),
-                link: us(0)
-            })
-        );
+        assert_eq!(delays.at(at_us(121)), Some(Delays { store: us(3), link }));
     }
 }

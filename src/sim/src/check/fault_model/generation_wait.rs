@@ -27,7 +27,7 @@ pub(super) struct GenerationWait {
     stored_left: Duration,
     /// Since when the active driver has been able to use the store without interruption, and so to
     /// store for how long it has already waited for the earlier generation's leases.
-    storable_since: ClusterTime,
+    pub storable_since: ClusterTime,
 }
 
 impl GenerationWait {
@@ -42,10 +42,6 @@ impl GenerationWait {
 
     pub(super) fn is_over(self) -> bool {
         self.left.is_zero()
-    }
-
-    pub(super) fn storable_since(self) -> ClusterTime {
-        self.storable_since
     }
 
     /// Counts `elapsed` as time that the drivers have waited for the earlier generation's leases.
@@ -92,7 +88,7 @@ mod tests {
         assert!(wait.is_over());
         wait.on_driver_active(at_us(20));
         assert_eq!(wait.left, us(6));
-        assert_eq!(wait.storable_since(), at_us(20));
+        assert_eq!(wait.storable_since, at_us(20));
         wait.restart(at_us(30));
         wait.on_driver_active(at_us(40));
         assert_eq!(wait.left, us(10));

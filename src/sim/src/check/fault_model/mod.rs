@@ -85,7 +85,8 @@ pub(crate) struct FaultModel {
     pub allowances: Allowances,
     /// Whether the driver with the index `active` is running, and considers itself active.
     is_active_working: bool,
-    may_faults_have_changed: bool,
+    /// Whether the current event may have started or ended a fault. `after_step` resets it.
+    pub may_faults_have_changed: bool,
     /// The timings that the operation `scale-timings` has set, as a percentage of the initial
     /// ones. `None` until that operation is first executed.
     scale: Option<Scale>,
@@ -140,11 +141,8 @@ impl FaultModel {
         if self.is_driver_disturbed() || self.are_reports_disturbed() {
             return None;
         }
-        Some(
-            self.driver_disturbance
-                .end()
-                .max(self.report_disturbance.end()),
-        )
+        let driver_end = self.driver_disturbance.end();
+        Some(driver_end.max(self.report_disturbance.end()))
     }
 
     /// Whether one driver has stayed active and has reached the store and all running nodes, from
@@ -176,7 +174,7 @@ impl FaultModel {
     pub(crate) fn generation_wait_since(&self) -> Option<ClusterTime> {
         // The last fault can have lost a request to the store, and the driver only repeats that
         // request after up to half a lease interval.
-        Some(self.generation_wait?.storable_since() + self.lease_interval() / 2)
+        Some(self.generation_wait?.storable_since + self.lease_interval() / 2)
     }
 
     /// The time within which a driver must store a change of the cluster record that is due. The
@@ -186,10 +184,9 @@ impl FaultModel {
         2 * self.timings.tick + 4 * self.budgets.request
     }
 
-    /// Whether the current event may have started or ended a fault. Call it before `after_step`,
-    /// which resets the flag.
-    pub(crate) fn may_faults_have_changed(&self) -> bool {
-        self.may_faults_have_changed
+    /// Whether the cluster has had the time to recover from all faults before `now`.
+    pub(crate) fn is_quiet(&self, now: ClusterTime) -> bool {
+        self.quiet_since().is_some_and(|since| since < now)
     }
 
     /// Whether the active driver could give a new lease to the node with this index. The node must
@@ -258,9 +255,7 @@ impl FaultModel {
             wait.advance(cluster.scenario().timings.safe_time);
         }
         if !wait.is_over() {
-            self.allowances
-                .cluster
-                .extend(cluster.now() + self.budgets.recovery, Effect::Delays);
+            self.allow_delays(cluster.now() + self.budgets.recovery);
         }
     }
 
@@ -278,9 +273,7 @@ impl FaultModel {
         // deadline for reconnecting is therefore set here, while `budgets` still has the old
         // timings. See the scenario `new-generation-unknown-node`.
         if self.faults.has_partial_faults() || self.connections.may_be_broken(now) {
-            self.allowances
-                .cluster
-                .extend(now + self.budgets.reconnect, Effect::Delays);
+            self.allow_delays(now + self.budgets.reconnect);
             self.report_disturbance.extend(now + self.budgets.reconnect);
         }
         if let Some(scale) = &mut self.scale {
@@ -311,7 +304,7 @@ impl FaultModel {
         // timings that the drivers really have.
         if matches!(event, Event::SafeTime)
             && let Some(scale) = self.scale
-            && scale.percent() != recorded_percent(cluster)
+            && scale.percent != recorded_percent(cluster)
         {
             self.on_scale(cluster, recorded_percent(cluster));
         }
@@ -646,9 +639,7 @@ impl FaultModel {
                 // new leases of all partitions are allowed to be late. One reachable node more or
                 // less can then cause a takeover, or change how long the driver waits for leases
                 // that the store may have lost.
-                self.allowances
-                    .cluster
-                    .extend(now + self.budgets.slow_recovery, Effect::Delays);
+                self.allow_delays(now + self.budgets.slow_recovery);
             }
         }
     }
@@ -699,7 +690,12 @@ impl FaultModel {
         } else {
             2 * self.budgets.grant
         };
-        self.allowances.cluster.extend(now + budget, Effect::Delays);
+        self.allow_delays(now + budget);
+    }
+
+    /// Lets all unserved partitions stay unserved until this time.
+    fn allow_delays(&mut self, until: ClusterTime) {
+        self.allowances.cluster.extend(until, Effect::Delays);
     }
 
     /// Permits interruptions for as long as a fault is in effect that can prevent renewals, such as
@@ -864,13 +860,8 @@ mod tests {
             links: vec![(1, Down)],
             ..NodeFaults::default()
         };
-        assert_eq!(
-            node_event(&old, &cut, 0, false, true),
-            FaultEvent::StandbyLinkChanged
-        );
-        assert_eq!(
-            node_event(&old, &cut, 1, false, true),
-            FaultEvent::ActiveLinkChanged
-        );
+        let event = |active_driver| node_event(&old, &cut, active_driver, false, true);
+        assert_eq!(event(0), FaultEvent::StandbyLinkChanged);
+        assert_eq!(event(1), FaultEvent::ActiveLinkChanged);
     }
 }

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 /// The timings that `scale-timings` has set, as a percentage of those at the start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scale {
-    percent: u32,
+    pub percent: u32,
     changed_at: ClusterTime,
     /// The highest recent value of `percent`. The budgets follow this value, because leases and
     /// time-outs that began under the longer timings can still be running.
@@ -27,10 +27,6 @@ impl Scale {
             changed_at: now,
             highest: percent,
         }
-    }
-
-    pub(super) fn percent(self) -> u32 {
-        self.percent
     }
 
     /// Whether the timings were shortened so recently that leases or time-outs which began under
@@ -70,10 +66,7 @@ impl Scale {
 /// The longest lease interval in the current settings or in any running driver's copy of the
 /// cluster record, as a percentage of the interval at the start.
 pub(super) fn recorded_percent(cluster: &Cluster) -> u32 {
-    let drivers = cluster
-        .drivers()
-        .iter()
-        .filter_map(|process| process.running.as_ref());
+    let drivers = cluster.running_drivers();
     let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval);
     // A new generation begins with the initial timings, but `cluster.scenario()` has those of the
     // earlier generation until a new driver is active. See the scenario

@@ -26,7 +26,7 @@ use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock, exact_wall_
 /// the driver crashes and restarts.
 #[derive(Debug)]
 pub(crate) struct SimulatedDriver {
-    index: usize,
+    pub index: usize,
     /// `None` while the process is down.
     pub running: Option<Driver>,
     /// How often the process has started or stopped. Each event for the driver carries this
@@ -167,11 +167,8 @@ impl SimulatedDriver {
     /// The cluster time that the driver's clock shows at the true time `now`, or `None` while the
     /// driver is down.
     pub(crate) fn cluster_time(&self, now: ClusterTime) -> Option<ClusterTime> {
-        Some(
-            self.running
-                .as_ref()?
-                .cluster_time(self.clocks(now).wall_clock),
-        )
+        let driver = self.running.as_ref()?;
+        Some(driver.cluster_time(self.clocks(now).wall_clock))
     }
 
     fn read_machine_clock(&mut self, now: ClusterTime) {

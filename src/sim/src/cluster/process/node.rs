@@ -30,7 +30,7 @@ use leasehold_scenario::{Process, Scenario};
 use leasehold_sketch::statistics::KeySnapshot;
 
 use crate::cluster::context::Context;
-use crate::cluster::event::{ClusterEvent, Event, WatchedBatch};
+use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::Network;
 use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock, exact_local_time};
 use crate::cluster::serving::{Guard, NodeLeases};
@@ -81,7 +81,7 @@ pub struct NodeProcess {
     pub(crate) waits_for_store: bool,
     /// Whether the drivers send the node its leases. Otherwise the node gets them by watching the
     /// store, as in Ignite.
-    uses_push: bool,
+    pub(crate) uses_push: bool,
     /// How long before the expiration the node stops serving a lease that has not been renewed.
     /// This is the maximum skew in the model `ignite-3`, and otherwise zero.
     early_stop: Duration,
@@ -294,10 +294,9 @@ impl NodeProcess {
         self.clock.physical(now)
     }
 
-    /// Whether the drivers send the node its leases. Otherwise the node gets them by watching the
-    /// store, as in Ignite.
-    pub(crate) fn uses_push(&self) -> bool {
-        self.uses_push
+    /// The node's id, if the node is up and watches the store.
+    pub(crate) fn watcher_id(&self) -> Option<NodeId> {
+        self.id().filter(|_| !self.uses_push)
     }
 
     /// Whether a `pause-node` or `freeze-node` fault keeps the node from handling events. The node
@@ -371,18 +370,13 @@ impl NodeProcess {
                 }),
                 ..scenario.node_config(self.index, self.exchange_version)
             };
-            RunningNode::Connected(Box::new(Node::new(
-                self.monotonic.read(now),
-                incarnation.clone(),
-                config,
-                id.halves().1,
-            )))
+            let local = self.monotonic.read(now);
+            let node = Node::new(local, incarnation.clone(), config, id.halves().1);
+            RunningNode::Connected(Box::new(node))
         } else {
-            let replica = Replica::new(incarnation.clone(), scenario.timings.max_skew);
-            let meter = LoadMeter::new(incarnation.clone(), scenario.load.sample_every);
             RunningNode::Watching(Box::new(Watcher {
-                replica,
-                meter,
+                replica: Replica::new(incarnation.clone(), scenario.timings.max_skew),
+                meter: LoadMeter::new(incarnation.clone(), scenario.load.sample_every),
                 pauses: PauseDetector::default(),
             }))
         });
@@ -411,13 +405,9 @@ impl NodeProcess {
             id,
         };
         ctx.schedule(ctx.now + detection, left);
-        if let Some(PlannedRestart {
-            downtime,
-            exchange_version,
-        }) = self.restart.take()
-        {
-            self.exchange_version = exchange_version;
-            ctx.schedule(ctx.now + downtime, Event::NodeUp(self.index));
+        if let Some(restart) = self.restart.take() {
+            self.exchange_version = restart.exchange_version;
+            ctx.schedule(ctx.now + restart.downtime, Event::NodeUp(self.index));
         }
     }
 
@@ -514,14 +504,14 @@ impl NodeProcess {
 
     /// Applies a batch that the node has received from its watch of the store. Observers get an
     /// event only if the batch is newer than the one that the node had.
-    pub(crate) fn on_batch(&mut self, ctx: &mut Context, batch: &WatchedBatch) {
+    pub(crate) fn on_batch(&mut self, ctx: &mut Context, update: Arc<LeaseUpdate>) {
         let Some(watcher) = self.watcher() else {
             return;
         };
-        let is_newer = watcher.replica.is_newer(&batch.update);
-        let changes = watcher.replica.apply(&batch.update);
+        let is_newer = watcher.replica.is_newer(&update);
+        let changes = watcher.replica.apply(&update);
         if is_newer {
-            self.report_applied(ctx, batch.update.clone(), &changes);
+            self.report_applied(ctx, update, &changes);
         }
     }
 

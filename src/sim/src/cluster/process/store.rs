@@ -8,10 +8,12 @@
 //! hands the reply to [`StoreProcess::complete`].
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::messages::{Input, Reconnects};
 use leasehold_driver::store_call::{CallId, StoreCall};
+use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
@@ -21,7 +23,7 @@ use leasehold_scenario::{Action, Process};
 use rand::RngExt;
 
 use crate::cluster::context::Context;
-use crate::cluster::event::{ClusterOutput, Event, WatchedBatch};
+use crate::cluster::event::{ClusterOutput, Event};
 use crate::cluster::network::Network;
 use crate::cluster::process::Mailbox;
 
@@ -32,17 +34,17 @@ use crate::cluster::process::Mailbox;
 pub(crate) struct StoreProcess {
     /// How often the store has crashed. The store's events in the queue, such as replies, carry
     /// this number, so that those from before a crash can be dropped.
-    incarnation: u64,
+    pub incarnation: u64,
     is_down: bool,
     /// When the store starts again after its most recent crash.
     up_at: ClusterTime,
     /// When the store will have finished all requests that it has received so far.
-    busy_until: ClusterTime,
+    pub busy_until: ClusterTime,
     durable_revision: Revision,
     /// When the most recent write of the cluster record is durable. A read of the cluster record
     /// is not answered before then.
     record_durable_at: ClusterTime,
-    compacted_revision: Revision,
+    pub compacted_revision: Revision,
     /// The time at which each revision became durable, oldest first. A restore looks up here which
     /// revision a backup of a given age contains. The list stays empty in a scenario without a
     /// restore.
@@ -51,7 +53,7 @@ pub(crate) struct StoreProcess {
     /// kept because a restore can bring an earlier epoch back.
     epochs: Vec<Revision>,
     /// The newest batch that the store has sent to the processes that watch it.
-    latest: Option<WatchedBatch>,
+    pub latest: Option<Arc<LeaseUpdate>>,
     pub mailbox: Mailbox,
     pub faults: ActiveFaults,
     /// How many acknowledgements the fault `drop-ack` has lost so far, counting only those for
@@ -143,27 +145,8 @@ impl StoreProcess {
         !self.is_down
     }
 
-    /// Whether the store has not crashed since it queued an event with this `incarnation`. If it
-    /// has crashed, the event must be dropped.
-    pub(crate) fn is_incarnation(&self, incarnation: u64) -> bool {
-        self.incarnation == incarnation
-    }
-
-    pub(crate) fn busy_until(&self) -> ClusterTime {
-        self.busy_until
-    }
-
     pub(crate) fn epoch(&self) -> Revision {
         self.epochs.last().copied().unwrap_or(0)
-    }
-
-    pub(crate) fn compacted_revision(&self) -> Revision {
-        self.compacted_revision
-    }
-
-    /// The newest batch that the store has sent to the processes that watch it.
-    pub(crate) fn latest(&self) -> Option<&WatchedBatch> {
-        self.latest.as_ref()
     }
 
     /// Whether the store is up, not stalled and not full.
@@ -173,9 +156,8 @@ impl StoreProcess {
 
     /// The time that the fault `slow-store` adds to a request that arrives at `now`.
     pub(crate) fn injected_delay(&self, now: ClusterTime) -> Duration {
-        let delay = self.faults.delay;
         if now < self.faults.delay_until {
-            delay
+            self.faults.delay
         } else {
             Duration::ZERO
         }
@@ -190,6 +172,7 @@ impl StoreProcess {
     /// emits a [`ClusterOutput::Store`]. The owner of the stored data then executes the request,
     /// and passes the reply to [`complete`](Self::complete).
     pub(crate) fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
+        let is_batch = matches!(call.request, StoreRequest::Write(_));
         if self.is_down {
             // The store is down, so the request is lost. If the request was the write of a batch,
             // report the loss to the driver as soon as the store is back. Without that report, the
@@ -197,7 +180,7 @@ impl StoreProcess {
             // for etcd is just as quick: it notices a lost write when a later write gets a reply.
             // See the test
             // `store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease`.
-            if matches!(call.request, StoreRequest::Write(_)) {
+            if is_batch {
                 let lost = Event::Replied {
                     incarnation: self.incarnation,
                     call: call.call_id(),
@@ -207,7 +190,6 @@ impl StoreProcess {
             }
             return;
         }
-        let is_batch = matches!(call.request, StoreRequest::Write(_));
         let is_write = is_batch
             || matches!(
                 call.request,
@@ -339,10 +321,8 @@ impl StoreProcess {
         self.durable_revision = self.durable_revision.max(revision);
         if ctx.actions.contains(&Action::RestoreStore) {
             self.synced.push_back((ctx.now, self.durable_revision));
-            while self
-                .synced
-                .front()
-                .is_some_and(|(_, revision)| *revision < self.compacted_revision)
+            while let Some((_, oldest)) = self.synced.front()
+                && *oldest < self.compacted_revision
             {
                 self.synced.pop_front();
             }
@@ -372,16 +352,13 @@ impl StoreProcess {
 
     /// Records the epoch and the batch of a revision that the store is sending to its watchers.
     /// Returns the batch, or `None` if the revision has changed only other keys.
-    pub(crate) fn on_watch(&mut self, event: &WatchedRevision) -> Option<WatchedBatch> {
+    pub(crate) fn on_watch(&mut self, event: &WatchedRevision) -> Option<Arc<LeaseUpdate>> {
         self.durable_revision = self.durable_revision.max(event.revision);
         if event.is_new_epoch {
             self.epochs.push(event.revision);
         }
-        let batch = WatchedBatch {
-            update: event.update.clone()?,
-        };
-        self.latest = Some(batch.clone());
-        Some(batch)
+        self.latest = Some(event.update.clone()?);
+        self.latest.clone()
     }
 
     /// Crashes the store, and schedules its restart after `downtime`. It loses the revisions that
