@@ -77,7 +77,7 @@ pub struct StatusSummary {
     /// Number of partitions.
     pub groups: u64,
     nodes: Vec<NamedNode>,
-    /// Why old history is not deleted, if that is so.
+    /// Why etcd's history is not compacted, or too rarely, if that is so.
     pub compaction_warning: Option<String>,
 }
 

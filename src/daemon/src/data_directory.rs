@@ -16,7 +16,7 @@ use leasehold_stores::sled::{SledOptions, SledStore, is_database_file, is_store}
 use leasehold_stores::temporary::{TemporaryDirectory, remove_abandoned};
 use thiserror::Error;
 
-use crate::recovery::{INSTANCE_FILE, close_to_other_users, store_path};
+use crate::recovery::{INSTANCE_FILE, store_path};
 use crate::temporaries::Temporaries;
 
 /// Prefix of the temporary directory in which `restore` and `import` build a store, before they
@@ -167,4 +167,23 @@ pub fn close_store_to_other_users(data: &Path, name: &Path, warn: impl FnOnce(St
             name.display()
         ));
     }
+}
+
+/// Makes the store of a data directory private to its owner, if all users have access to it. A
+/// store that is only shared with a group stays as it is. It does nothing on systems other than
+/// Unix.
+fn close_to_other_users(data: &Path) -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+
+        let store = store_path(data);
+        let mode = fs::metadata(&store)?.permissions().mode();
+        if mode & 0o007 != 0 {
+            fs::set_permissions(store, fs::Permissions::from_mode(mode & !0o077))?;
+        }
+    }
+    #[cfg(not(unix))]
+    let _ = data;
+    Ok(())
 }

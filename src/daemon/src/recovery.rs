@@ -109,28 +109,6 @@ pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
     })
 }
 
-/// Makes the store of a data directory private to its owner, if all users have access to it. A
-/// store that is only shared with a group stays as it is. It does nothing on systems other than
-/// Unix.
-///
-/// # Errors
-/// If the permissions can't be changed.
-pub(crate) fn close_to_other_users(data: &Path) -> io::Result<()> {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-
-        let store = store_path(data);
-        let mode = fs::metadata(&store)?.permissions().mode();
-        if mode & 0o007 != 0 {
-            fs::set_permissions(store, fs::Permissions::from_mode(mode & !0o077))?;
-        }
-    }
-    #[cfg(not(unix))]
-    let _ = data;
-    Ok(())
-}
-
 /// Closes the store of a data directory, replaces its file with a smaller one, and opens it again.
 /// This is separate from [`open`], because a command may still be refused after it has opened the
 /// store. `store` must have no clones.

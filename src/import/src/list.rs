@@ -31,7 +31,7 @@ pub(crate) fn import(
     if leases.len() > MAX_LIST_LEASES {
         return Err(writer.error(format_args!(
             "more than {} leases, the limit of an import: import fewer tables. `leasehold \
-                 compare` measures the whole file",
+             compare` measures the whole file",
             count(MAX_LIST_LEASES as u64)
         )));
     }
@@ -39,7 +39,7 @@ pub(crate) fn import(
     if nodes.len() > MAX_NODES {
         return Err(writer.error(format_args!(
             "the leases have {} holders, but a cluster can have at most {} nodes: import fewer \
-                 of them. `leasehold compare` measures the whole file",
+             of them. `leasehold compare` measures the whole file",
             count(nodes.len() as u64),
             count(MAX_NODES as u64)
         )));

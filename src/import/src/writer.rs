@@ -29,6 +29,7 @@ const MAX_REPORTED_WARNINGS: u64 = 100;
 pub(crate) const LOST_ZONES: &str =
     "it is cut off before its distribution zones, which the previous batch has";
 
+/// The history of an import in progress, with the place that its input has reached.
 pub(crate) struct Writer<'a> {
     pub history: History,
     /// Name of the current input.

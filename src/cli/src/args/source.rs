@@ -347,16 +347,13 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
 
 /// Time to wait for the lock of a directory. A process may release it only some time after it has
 /// closed the store.
-pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time to wait for the lock of a directory on which an instance probably runs.
 const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Opens a data directory on which no instance runs.
-pub(crate) fn open_directory(
-    data: &Path,
-    lock_timeout: Duration,
-) -> Result<Arc<SledStore>, OpenStoreError> {
+fn open_directory(data: &Path, lock_timeout: Duration) -> Result<Arc<SledStore>, OpenStoreError> {
     let instance = read_instance_file(data)?;
     let options = SledOptions {
         lock_timeout,

@@ -19,7 +19,7 @@ const BAR_WIDTH: usize = 20;
 
 /// The first status line: the elapsed time, the number of batches and the served partitions, within
 /// 80 columns. If there is an error, it takes the place of the time and the batches.
-pub(crate) fn lease_line(status: &Status) -> String {
+pub(super) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
     let outage = outage.map(|outage| {
         let seconds = status.time.saturating_sub(outage.from) / 1000;
@@ -51,7 +51,7 @@ pub(crate) fn lease_line(status: &Status) -> String {
 /// The lines below the [`lease_line`], each of at most 80 columns: the warnings, what is
 /// stored, the times of a batch, and the progress of a run that ends after `run_for` of cluster
 /// time.
-pub(crate) fn detail_lines(
+pub(super) fn detail_lines(
     status: &Status,
     run_for: Option<Duration>,
     position: Position,

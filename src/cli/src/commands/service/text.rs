@@ -20,7 +20,7 @@ use crate::output::{
 
 /// Facts that the final summary must mention, because its figures would be misleading without them.
 #[derive(Debug, Default)]
-pub(crate) struct Caveats {
+pub(super) struct Caveats {
     /// Number of outages that the summary counts, but that the store does not have.
     pub unstored_outages: u64,
     /// The command with which `check` simulates the same scenario.
@@ -65,7 +65,7 @@ impl Caveats {
 }
 
 /// The summary that `run` and `driver` print when they end.
-pub(crate) fn summary(
+pub(super) fn summary(
     status: &Status,
     stored: &SizeSummary,
     position: Position,
