@@ -361,11 +361,7 @@ fn format_that_exceeds_the_value_limit_is_refused() {
         max_value_bytes: 8_000,
         ..Limits::default()
     };
-    let store = OpenStore {
-        store: Arc::new(MemoryStore::with_limits(limits)),
-        sled: None,
-        is_shared: false,
-    };
+    let store = OpenStore::new(Arc::new(MemoryStore::with_limits(limits)));
     let scenario = format!("format = 'columnar'\n{SMALL}");
     let live = Live::start_with(store, &scenario, Speed::Times(20.0), |store| store);
     live.until_held();

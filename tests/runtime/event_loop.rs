@@ -13,11 +13,7 @@ use leasehold_metastorage::store::Metastorage;
 use crate::support::live::recover_cluster;
 
 pub fn open_store(store: Arc<dyn Metastorage>) -> OpenStore {
-    OpenStore {
-        store,
-        sled: None,
-        is_shared: false,
-    }
+    OpenStore::new(store)
 }
 
 /// Recovers a cluster from a store. The event loop ends after `run_for` of cluster time, or never.

@@ -39,11 +39,7 @@ fn node_restart_during_a_full_disk_is_stored_when_there_is_space() {
         ..SledOptions::create_if_missing()
     };
     let sled = Arc::new(SledStore::open(folder.path().join("store"), options).unwrap());
-    let store = OpenStore {
-        store: sled.clone(),
-        sled: Some(sled),
-        is_shared: false,
-    };
+    let store = OpenStore::of_sled(sled);
     let (status, before) = run(&store, Speed::Max, 4);
     assert_eq!((status.accepted, status.error), (10, None));
     let revision = store.store.revision().unwrap();

@@ -67,11 +67,7 @@ fn leases(store: &OpenStore) -> Vec<Lease> {
 }
 
 fn memory() -> OpenStore {
-    OpenStore {
-        store: Arc::new(MemoryStore::new()),
-        sled: None,
-        is_shared: false,
-    }
+    OpenStore::new(Arc::new(MemoryStore::new()))
 }
 
 /// The formats of the batches that were written after a revision.

@@ -32,11 +32,7 @@ fn run_with_settings(
     speed: Speed,
     time: Duration,
 ) -> Status {
-    let store = OpenStore {
-        store: store.clone(),
-        sled: None,
-        is_shared: true,
-    };
+    let store = OpenStore::new(store.clone());
     let scenario = format!("[cluster]\ntables = 2\npartitions = 5\n[store]\n{settings}");
     let cluster = recover_cluster(&*store.store, &scenario);
     let view = Arc::new(View::new(store.store.clone(), Status::default()));

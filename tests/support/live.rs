@@ -39,11 +39,7 @@ impl Live {
 
     /// Runs a cluster with a store in memory. Returns when all groups have leases.
     pub fn start_at_speed(scenario: &str, speed: Speed) -> Self {
-        let store = OpenStore {
-            store: Arc::new(MemoryStore::new()),
-            sled: None,
-            is_shared: false,
-        };
+        let store = OpenStore::new(Arc::new(MemoryStore::new()));
         let live = Self::start_with(store, scenario, speed, |store| store);
         live.until_held();
         live

@@ -49,18 +49,19 @@ pub enum LaunchError {
 impl DriverLaunch<'_> {
     /// Checks that the store has a cluster, after creating it in memory if need be. May block.
     pub fn find_cluster(&self, open: &OpenStore) -> Result<(), LaunchError> {
+        let store = &*open.store;
         if self.is_in_memory {
             let request = InitRequest {
                 settings: self.settings.config_values(),
                 ..InitRequest::default()
             };
-            initialize(&*open.store, open.is_shared, &request, &SystemEnvironment)
+            initialize(store, store.is_shared(), &request, &SystemEnvironment)
                 .map_err(LaunchError::Failed)?;
         }
-        find_cluster(&*open.store).map_err(|error| match error {
+        find_cluster(store).map_err(|error| match error {
             StartError::Refused(_) => LaunchError::NotYet(error),
             // Another driver may repair an unreadable cluster record.
-            StartError::Record(_) if open.is_shared => LaunchError::NotYet(error),
+            StartError::Record(_) if store.is_shared() => LaunchError::NotYet(error),
             error => LaunchError::of_store(open, error),
         })
     }
@@ -75,7 +76,7 @@ impl DriverLaunch<'_> {
         let store = &*open.store;
         start_driver(
             store,
-            open.is_shared,
+            store.is_shared(),
             self.settings,
             self.cluster_id,
             &SystemEnvironment,
@@ -94,14 +95,14 @@ impl DriverLaunch<'_> {
     ) -> Recovered<DriverRuntime> {
         started.config.exchange.min_version = versions.min;
         started.config.exchange.max_version = versions.max;
-        DriverRuntime::recover(started, host, open.is_shared, self.is_in_memory)
+        DriverRuntime::recover(started, host, open.store.is_shared(), self.is_in_memory)
     }
 }
 
 impl LaunchError {
     /// Lets a driver wait for an etcd that is unavailable.
     fn of_store(open: &OpenStore, error: StartError) -> Self {
-        if open.is_shared && error.is_temporary() {
+        if open.store.is_shared() && error.is_temporary() {
             Self::NotYet(error)
         } else {
             Self::Failed(error)

@@ -80,12 +80,11 @@ const REOPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// If the store can't be opened, is in use, or holds leases that this build can't read.
 pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
     match kind {
-        StoreKind::Memory => Ok(OpenStore {
-            store: Arc::new(MemoryStore::new()),
-            sled: None,
-            is_shared: false,
-        }),
-        StoreKind::Etcd(options) => open_etcd(options),
+        StoreKind::Memory => Ok(OpenStore::new(Arc::new(MemoryStore::new()))),
+        #[cfg(feature = "etcd")]
+        StoreKind::Etcd(options) => Ok(OpenStore::new(Arc::new(EtcdStore::open(options)?))),
+        #[cfg(not(feature = "etcd"))]
+        StoreKind::Etcd(_) => Err(DaemonError::EtcdUnsupported),
         StoreKind::Sled(data) => {
             let _directories = create_directory(data)?;
             let is_new = !store_path(data).exists();
@@ -135,32 +134,13 @@ fn sled_options(speed: Speed) -> SledOptions {
 }
 
 fn open_sled(data: &Path, options: SledOptions) -> Result<OpenStore, DaemonError> {
-    let sled = match SledStore::open(store_path(data), options) {
-        Ok(sled) => Arc::new(sled),
+    match SledStore::open(store_path(data), options) {
+        Ok(sled) => Ok(OpenStore::of_sled(Arc::new(sled))),
         Err(StoreError::Locked(reason)) => {
-            return Err(DaemonError::InUse(in_use_message(data, reason.to_string())));
+            Err(DaemonError::InUse(in_use_message(data, reason.to_string())))
         }
-        Err(error) => return Err(error.into()),
-    };
-    Ok(OpenStore {
-        store: sled.clone(),
-        sled: Some(sled),
-        is_shared: false,
-    })
-}
-
-#[cfg(feature = "etcd")]
-fn open_etcd(options: &EtcdOptions) -> Result<OpenStore, DaemonError> {
-    Ok(OpenStore {
-        store: Arc::new(EtcdStore::open(options)?),
-        sled: None,
-        is_shared: true,
-    })
-}
-
-#[cfg(not(feature = "etcd"))]
-fn open_etcd(_: &EtcdOptions) -> Result<OpenStore, DaemonError> {
-    Err(DaemonError::EtcdUnsupported)
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn in_use_message(data: &Path, reason: String) -> String {

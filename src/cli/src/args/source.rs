@@ -313,18 +313,10 @@ impl DataArgs {
     /// Opens the etcd, or the data directory if no instance runs on it.
     pub(crate) fn open(&self) -> Result<OpenStore, OpenStoreError> {
         if let Some(store) = self.etcd.open_to_read(self.transport)? {
-            return Ok(OpenStore {
-                store,
-                sled: None,
-                is_shared: true,
-            });
+            return Ok(OpenStore::new(store));
         }
         let sled = open_directory(&self.data, LOCK_TIMEOUT)?;
-        Ok(OpenStore {
-            store: sled.clone(),
-            sled: Some(sled),
-            is_shared: false,
-        })
+        Ok(OpenStore::of_sled(sled))
     }
 }
 

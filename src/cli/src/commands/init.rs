@@ -179,7 +179,8 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
         close_store_to_other_users(data, data, output::warn);
     }
     let is_unused = open.store.revision()? == 0;
-    let result = initialize(&*open.store, open.is_shared, request, &SystemEnvironment);
+    let store = &*open.store;
+    let result = initialize(store, store.is_shared(), request, &SystemEnvironment);
     if result.is_err() && is_unused {
         remove_new_store();
     }

@@ -56,11 +56,8 @@ impl Waiting {
 pub fn open_without_connecting(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
     #[cfg(feature = "etcd")]
     if let StoreKind::Etcd(options) = kind {
-        return Ok(OpenStore {
-            store: Arc::new(leasehold_stores::etcd::EtcdStore::new(options)?),
-            sled: None,
-            is_shared: true,
-        });
+        let store = leasehold_stores::etcd::EtcdStore::new(options)?;
+        return Ok(OpenStore::new(Arc::new(store)));
     }
     recovery::open(kind, speed)
 }
@@ -128,7 +125,7 @@ fn why_not_ready(open: &OpenStore) -> Option<String> {
     if let Err(error) = find_cluster(&*open.store) {
         return Some(error.to_string());
     }
-    if !open.is_shared {
+    if !open.store.is_shared() {
         return None;
     }
     // The start may have to store new settings, and an etcd with an alarm answers only reads.
@@ -143,9 +140,8 @@ async fn initialize(
     State(state): State<Waiting>,
     Json(request): Json<InitRequest>,
 ) -> Result<(StatusCode, Json<Initialized>), ApiError> {
-    let OpenStore {
-        store, is_shared, ..
-    } = state.store;
+    let store = state.store.store;
+    let is_shared = store.is_shared();
     let initialize = move || start::initialize(&*store, is_shared, &request, &SystemEnvironment);
     let result = spawn_blocking(initialize).await;
     match result.map_err(|_| ApiError::panicked())? {

@@ -47,11 +47,22 @@ pub struct OpenStore {
     pub store: Arc<dyn Metastorage>,
     /// The store as a [`SledStore`], if it is one.
     pub sled: Option<Arc<SledStore>>,
-    /// Whether other processes write to it, too.
-    pub is_shared: bool,
 }
 
 impl OpenStore {
+    /// Any store other than a [`SledStore`].
+    pub fn new(store: Arc<dyn Metastorage>) -> Self {
+        Self { store, sled: None }
+    }
+
+    /// A store on a local disk.
+    pub fn of_sled(sled: Arc<SledStore>) -> Self {
+        Self {
+            store: sled.clone(),
+            sled: Some(sled),
+        }
+    }
+
     /// Injects faults into the calls of this store.
     #[must_use]
     #[allow(

@@ -10,8 +10,8 @@ use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::server::{Service, serve};
-use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::status::Status;
+use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::View;
 use leasehold_metadata::start::{InitRequest, initialize, start_driver};
 use leasehold_metastorage::memory::MemoryStore;
@@ -33,11 +33,7 @@ pub async fn start() -> Result<String, Box<dyn std::error::Error>> {
     let driver = DriverRuntime::recover(started, "host".to_owned(), false, true);
 
     let view = Arc::new(View::new(store.clone(), Status::default()));
-    let store = OpenStore {
-        store,
-        sled: None,
-        is_shared: false,
-    };
+    let store = OpenStore::new(store);
     let mut event_loop = EventLoop::new(
         driver,
         store,
