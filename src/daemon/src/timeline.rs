@@ -31,12 +31,12 @@ const MAX_HOLDER_VALUES: usize = 500_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timeline {
     /// Cluster time at which each event was published, and the event. Oldest first.
-    events: VecDeque<(ClusterTime, Arc<LiveEvent>)>,
+    pub events: VecDeque<(ClusterTime, Arc<LiveEvent>)>,
     /// The leases of each node over time, oldest first. The first entry can be older than an hour,
     /// because its counts apply until the time of the second entry.
-    holders: VecDeque<HolderCounts>,
+    pub holders: VecDeque<HolderCounts>,
     /// The names of the nodes, in the order of the counts in each entry of `holders`.
-    nodes: Vec<NodeName>,
+    pub nodes: Vec<NodeName>,
     /// The number of names at the start of `nodes` that belong to the cluster. The other nodes
     /// have been removed.
     members: usize,
@@ -62,21 +62,6 @@ impl HolderCounts {
 }
 
 impl Timeline {
-    /// The events, oldest first.
-    pub(crate) fn events(&self) -> impl Iterator<Item = &Arc<LiveEvent>> {
-        self.events.iter().map(|(_, event)| event)
-    }
-
-    /// The nodes to which the counts belong: those of the cluster, and then the removed ones.
-    pub(crate) fn nodes(&self) -> &[NodeName] {
-        &self.nodes
-    }
-
-    /// The leases by holder, oldest first.
-    pub(crate) fn into_holders(self) -> Vec<HolderCounts> {
-        self.holders.into()
-    }
-
     pub(crate) fn add_event(&mut self, time: ClusterTime, event: Arc<LiveEvent>) {
         // While the store refuses writes, each attempt fails for the same reason. Keep only the
         // first such event, so that the repetitions don't push out all others.
@@ -187,7 +172,7 @@ mod tests {
                 ..Status::default()
             });
         }
-        let holders = timeline.into_holders();
+        let holders = timeline.holders;
         assert_eq!(holders.len(), 1);
         assert_eq!(holders[0].time, ClusterTime::from_millis(10_000));
     }

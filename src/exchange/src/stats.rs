@@ -42,6 +42,13 @@ pub struct Peer {
     pub connections: u64,
 }
 
+impl Peer {
+    /// Whether the node is connected now.
+    pub const fn is_connected(&self) -> bool {
+        matches!(self.state, PeerState::Connected(_))
+    }
+}
+
 /// Whether a node is connected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerState {

@@ -12,7 +12,6 @@ use hyper::header::CONTENT_TYPE;
 use leasehold_embed::bearer::BearerTokens;
 use leasehold_embed::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use leasehold_embed::tls::Tls;
-use leasehold_exchange::stats::{Peer, PeerState};
 use leasehold_format::model::ids::NodeName;
 use leasehold_sketch::encoding::{Encoding, SketchError};
 use serde::de::DeserializeOwned;
@@ -111,17 +110,13 @@ impl NodeDirectory {
     fn server(&self, node: &NodeName) -> Result<ServerUrl, NodeClientError> {
         let exchange = self.view.exchange();
         let mut peers = exchange.peers.iter();
-        let peer = peers.find(|peer| peer.name == *node && is_connected(peer));
+        let peer = peers.find(|peer| peer.name == *node && peer.is_connected());
         let address = &peer.ok_or(NodeClientError::Disconnected)?.address;
         let address = address.as_ref().ok_or(NodeClientError::NoAddress)?;
         let parsed: Result<SocketAddr, _> = address.parse();
         let parsed = parsed.map_err(|_| NodeClientError::BadAddress(address.clone()));
         Ok(ServerUrl::new(parsed?, &self.tls))
     }
-}
-
-fn is_connected(peer: &Peer) -> bool {
-    matches!(peer.state, PeerState::Connected(_))
 }
 
 /// Reads a JSON response.

@@ -391,6 +391,13 @@ mod tests {
     use super::*;
     use crate::server::{route, routes};
 
+    fn with_node_token() -> Access {
+        Access {
+            token: Some(BearerTokens::fixed("secret")),
+            ..Access::default()
+        }
+    }
+
     fn allowed(access: &Access, method: &str, path: &str, headers: &[(&str, &str)]) -> bool {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
@@ -408,10 +415,7 @@ mod tests {
 
     #[test]
     fn protected_paths_require_the_token() {
-        let access = Access {
-            token: Some(BearerTokens::fixed("secret")),
-            ..Access::default()
-        };
+        let access = with_node_token();
         let path = "/v1/status";
         assert!(!allowed(&access, "GET", path, &[]));
         for (header, passes) in [
@@ -432,10 +436,7 @@ mod tests {
 
     #[test]
     fn hint_names_a_token_file_that_the_server_has() {
-        let access = Access {
-            token: Some(BearerTokens::fixed("secret")),
-            ..Access::default()
-        };
+        let access = with_node_token();
         let hint = |role| access.how_to_get(role, PeerUser::Other);
         assert!(hint(AccessRole::Reader).ends_with("server's --token-file"));
         assert!(hint(AccessRole::Admin).ends_with("server's --admin-token-file"));
@@ -470,10 +471,7 @@ mod tests {
 
     #[test]
     fn certificate_without_a_role_does_not_replace_a_token() {
-        let access = Access {
-            token: Some(BearerTokens::fixed("secret")),
-            ..Access::default()
-        };
+        let access = with_node_token();
         for (organization, token, role) in [
             ("admin", "", AccessRole::Anonymous),
             ("admin", "secret", AccessRole::Node),
@@ -487,21 +485,14 @@ mod tests {
             let request = Request::builder()
                 .extension(certificate)
                 .header(AUTHORIZATION, format!("Bearer {token}"));
-            assert_eq!(
-                access
-                    .authenticate(&Credentials::of(&request.body(().into()).unwrap()))
-                    .role,
-                role
-            );
+            let credentials = Credentials::of(&request.body(().into()).unwrap());
+            assert_eq!(access.authenticate(&credentials).role, role);
         }
     }
 
     #[tokio::test]
     async fn permission_ends_when_the_certificate_expires() {
-        let access = Arc::new(Access {
-            token: Some(BearerTokens::fixed("secret")),
-            ..Access::default()
-        });
+        let access = Arc::new(with_node_token());
         let credentials = Credentials {
             token: None,
             user: PeerUser::Unknown,

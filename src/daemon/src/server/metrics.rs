@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use leasehold_embed::handle::NodeSummary;
-use leasehold_exchange::stats::{Direction, Peer, PeerState};
+use leasehold_exchange::stats::Direction;
 use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::WallTime;
 use leasehold_stores::sled::{disk_size, free_space};
@@ -91,76 +91,41 @@ pub(crate) fn node_metrics(
     access: &Access,
 ) -> Result<Response, ApiError> {
     respond(access, |registry| {
+        let help = "Partitions that this node serves";
         registry.register(
             "node_partitions_served",
-            "Partitions that this node serves",
+            help,
             ConstGauge::new(node.serving),
         );
-        registry.register(
-            "node_service_down",
-            "1 if the checks of --service-health fail, else 0",
-            ConstGauge::new(u64::from(node.is_service_down)),
-        );
-        let connected = node
-            .drivers
-            .iter()
-            .map(|(url, version)| (url, u32::from(version.is_some())));
-        registry.register(
-            "node_connected",
-            "1 if this node is connected to the driver, else 0",
-            gauges("driver", connected),
-        );
+        let help = "1 if the checks of --service-health fail, else 0";
+        registry.register("node_service_down", help, flag(node.is_service_down));
+        let drivers = node.drivers.iter();
+        let connected = drivers.map(|(url, version)| (url, u32::from(version.is_some())));
+        let help = "1 if this node is connected to the driver, else 0";
+        registry.register("node_connected", help, gauges("driver", connected));
         let help = "1 if this node can't get leases from any driver, else 0";
-        registry.register(
-            "degraded",
-            help,
-            ConstGauge::new(u64::from(node.error.is_some())),
-        );
-        for (name, help, value) in [
-            (
-                "node_leases_accepted",
-                "Leases that this node has accepted",
-                node.totals.accepted,
-            ),
-            (
-                "node_connections",
-                "Connections that a driver has accepted",
-                node.totals.connections,
-            ),
-            ("node_sent_bytes", "Bytes sent to drivers", node.totals.sent),
-            (
-                "node_received_bytes",
-                "Bytes received from drivers",
-                node.totals.received,
-            ),
-            (
-                "node_requests_served",
-                "Client requests that this node has counted",
-                requests.served.get(),
-            ),
-            (
-                "node_requests_refused",
-                "Client requests for partitions that this node did not serve",
-                requests.refused.get(),
-            ),
-            (
-                "node_chunks",
-                "Valid chunks of client requests",
-                requests.chunks.get(),
-            ),
-            (
-                "node_chunk_raw_bytes",
-                "Bytes of the valid chunks without compression",
-                requests.raw_bytes.get(),
-            ),
-            (
-                "node_chunk_wire_bytes",
-                "Bytes of the valid chunks as received",
-                requests.wire_bytes.get(),
-            ),
-        ] {
+        registry.register("degraded", help, flag(node.error.is_some()));
+
+        let mut counter = |name, help, value: u64| {
             registry.register(name, help, ConstCounter::new(value));
-        }
+        };
+        let help = "Leases that this node has accepted";
+        counter("node_leases_accepted", help, node.totals.accepted);
+        let help = "Connections that a driver has accepted";
+        counter("node_connections", help, node.totals.connections);
+        counter("node_sent_bytes", "Bytes sent to drivers", node.totals.sent);
+        let help = "Bytes received from drivers";
+        counter("node_received_bytes", help, node.totals.received);
+        let help = "Client requests that this node has counted";
+        counter("node_requests_served", help, requests.served.get());
+        let help = "Client requests for partitions that this node did not serve";
+        counter("node_requests_refused", help, requests.refused.get());
+        let help = "Valid chunks of client requests";
+        counter("node_chunks", help, requests.chunks.get());
+        let help = "Bytes of the valid chunks without compression";
+        counter("node_chunk_raw_bytes", help, requests.raw_bytes.get());
+        let help = "Bytes of the valid chunks as received";
+        counter("node_chunk_wire_bytes", help, requests.wire_bytes.get());
     })
 }
 
@@ -198,6 +163,10 @@ fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Resp
     encode(&mut text, &registry).map_err(|error| ApiError::internal(error.to_string()))?;
     // Metrics must be readable when the memory for responses is exhausted.
     Ok((Extension(Accounted), [(CONTENT_TYPE, OPEN_METRICS)], text).into_response())
+}
+
+fn flag(is_set: bool) -> ConstGauge<u64> {
+    ConstGauge::new(is_set.into())
 }
 
 /// Gauges with one label. Without values the metric is omitted.
@@ -255,43 +224,25 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     let help = "Difference of the clock of a node's machine from cluster time";
     registry.register_with_unit("node_clock_ahead", help, Unit::Seconds, ahead);
 
-    let without_candidate = status.without_candidate;
-    let degraded = u64::from(status.error.is_some());
-    for (name, help, value) in [
-        ("partitions", "Partitions that need a lease", status.groups),
-        (
-            "partitions_served",
-            "Partitions that a node serves",
-            status.served,
-        ),
-        (
-            "partitions_unknown",
-            "Partitions with a valid lease whose holder does not report",
-            status.unknown,
-        ),
-        (
-            "partitions_without_candidate",
-            "Partitions without a replica that is up",
-            without_candidate,
-        ),
-        (
-            "batch_revision",
-            "Revision of the newest batch",
-            status.revision,
-        ),
-        (
-            "degraded",
-            "1 if /healthz reports an error, such as a failing store, else 0",
-            degraded,
-        ),
-        (
-            "history_not_compacted",
-            "1 if etcd's history is not compacted, or too rarely, else 0",
-            u64::from(status.compaction_warning.is_some()),
-        ),
-    ] {
-        registry.register(name, help, ConstGauge::new(value));
-    }
+    let mut gauge = |name, help, value: u64| registry.register(name, help, ConstGauge::new(value));
+    gauge("partitions", "Partitions that need a lease", status.groups);
+    let help = "Partitions that a node serves";
+    gauge("partitions_served", help, status.served);
+    let help = "Partitions with a valid lease whose holder does not report";
+    gauge("partitions_unknown", help, status.unknown);
+    let help = "Partitions without a replica that is up";
+    gauge(
+        "partitions_without_candidate",
+        help,
+        status.without_candidate,
+    );
+    let help = "Revision of the newest batch";
+    gauge("batch_revision", help, status.revision);
+    let help = "1 if /healthz reports an error, such as a failing store, else 0";
+    registry.register("degraded", help, flag(status.error.is_some()));
+    let help = "1 if etcd's history is not compacted, or too rarely, else 0";
+    let is_overdue = status.compaction_warning.is_some();
+    registry.register("history_not_compacted", help, flag(is_overdue));
 
     let sizes = formats.bytes.iter();
     let sizes = gauges(
@@ -308,13 +259,9 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
 /// The times of the latest format sample. Before the first one there are no series.
 fn register_format_times(view: &View, registry: &mut Registry) {
     let sample = view.format_sample();
-    let formats = sample
-        .map(|sample| Vec::from(sample.formats))
-        .unwrap_or_default();
     let seconds = |micros: fn(&FormatMeasurement) -> Option<f64>| {
-        let times = formats
-            .iter()
-            .filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
+        let formats = sample.iter().flat_map(|sample| &sample.formats);
+        let times = formats.filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
         gauges("format", times)
     };
     let help = "Median time to encode a recent batch whole, by format";
@@ -347,35 +294,26 @@ fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
     };
     let packets = counters(|traffic| traffic.packets, false);
     registry.register("exchange_packets", "Packets to and from nodes", packets);
+    let mut bytes =
+        |name, help, family| registry.register_with_unit(name, help, Unit::Bytes, family);
     let raw = counters(|traffic| traffic.raw_bytes, false);
+    bytes("exchange_raw", "Packet bodies before compression", raw);
     let input = counters(|traffic| traffic.compressor_bytes, true);
+    bytes("exchange_compressor", "Input of the compressor", input);
     let output = counters(|traffic| traffic.compressed_bytes, true);
+    let help = "Output of the compressor, or the input where compression did not help";
+    bytes("exchange_compressed", help, output);
     let wire = counters(|traffic| traffic.wire_bytes, false);
-    for (name, help, family) in [
-        ("exchange_raw", "Packet bodies before compression", raw),
-        ("exchange_compressor", "Input of the compressor", input),
-        (
-            "exchange_compressed",
-            "Output of the compressor, or the input where compression did not help",
-            output,
-        ),
-        (
-            "exchange_wire",
-            "Packets on the wire, headers included",
-            wire,
-        ),
-    ] {
-        registry.register_with_unit(name, help, Unit::Bytes, family);
-    }
+    let help = "Packets on the wire, headers included";
+    bytes("exchange_wire", help, wire);
 
     let peers = exchange.peers.iter();
-    let is_connected = |peer: &Peer| matches!(peer.state, PeerState::Connected(_));
     let connected = peers
         .clone()
-        .map(|peer| (&peer.name, u32::from(is_connected(peer))));
+        .map(|peer| (&peer.name, u32::from(peer.is_connected())));
     let help = "1 if the node is connected, 0 if it was connected before";
     registry.register("exchange_connected", help, gauges("peer", connected));
-    let versions = peers.clone().filter(|peer| is_connected(peer));
+    let versions = peers.clone().filter(|peer| peer.is_connected());
     let versions = versions.filter_map(|peer| Some((&peer.name, u32::from(peer.version?))));
     let help = "Protocol version of the connection to a node";
     registry.register("exchange_version", help, gauges("peer", versions));
@@ -406,28 +344,20 @@ fn register_load(view: &View, registry: &mut Registry) {
 
 /// The request limit of the store, and its disk space if it has a directory that can be read.
 fn register_store(view: &View, registry: &mut Registry) {
+    let mut bytes_gauge = |name, help, bytes: u64| {
+        registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes as f64));
+    };
     let help = "Size of the largest request that the store accepts";
-    let limit = ConstGauge::new(view.store().max_write_bytes() as f64);
-    registry.register_with_unit("store_request_limit", help, Unit::Bytes, limit);
+    bytes_gauge("store_request_limit", help, view.store().max_write_bytes());
     let Some(data) = view.status().data else {
         return;
     };
     let store = store_path(data.as_ref());
-    for (name, help, bytes) in [
-        (
-            "store_disk",
-            "Disk space that the store uses",
-            disk_size(&store),
-        ),
-        (
-            "store_free",
-            "Free space on the store's disk",
-            free_space(&store),
-        ),
-    ] {
-        if let Ok(bytes) = bytes {
-            registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes as f64));
-        }
+    if let Ok(bytes) = disk_size(&store) {
+        bytes_gauge("store_disk", "Disk space that the store uses", bytes);
+    }
+    if let Ok(bytes) = free_space(&store) {
+        bytes_gauge("store_free", "Free space on the store's disk", bytes);
     }
 }
 

@@ -76,10 +76,8 @@ impl StoreQuery for BatchesQuery {
         } else {
             let since = since.unwrap_or(ClusterTime::ZERO);
             let last = self.last.map_or(DEFAULT_ROWS, NonZeroUsize::get);
-            (
-                sizes::read(store, since, until, Some(last.min(MAX_ROWS)))?,
-                None,
-            )
+            let rows = sizes::read(store, since, until, Some(last.min(MAX_ROWS)))?;
+            (rows, None)
         };
         Ok(Batches {
             summary: summarize(store, &rows)?,

@@ -47,12 +47,8 @@ pub(crate) async fn connect(
                 let post = |command| {
                     commands.send(Command::Driver(command));
                 };
-                post(DriverCommand::Connected(
-                    id,
-                    socket,
-                    peer,
-                    permission.node_names.clone(),
-                ));
+                let names = permission.node_names.clone();
+                post(DriverCommand::Connected(id, socket, peer, names));
                 let on_event = |event| post(DriverCommand::Socket(id, event));
                 tokio::select! {
                     () = transfer.run(TokioIo::new(upgraded), &on_event) => {}

@@ -104,11 +104,8 @@ pub(crate) async fn list(
     if query.revision.is_none() && query.moment().is_none() {
         let read = move |view: &View| {
             let (moment, batch) = Moment::current(view);
-            check_holder(
-                view,
-                &query,
-                page_with_changes(view, &batch, moment, &query),
-            )
+            let page = page_with_changes(view, &batch, moment, &query);
+            check_holder(view, &query, page)
         };
         return app.respond_json(read).await;
     }
@@ -348,11 +345,8 @@ pub(crate) async fn get_primary(
         Primary::Held(lease) if wait.is_zero() || is_up(&app.view, &lease) => {
             return Ok(Json(PrimaryLease { at: at_ms, lease }));
         }
-        Primary::Held(lease) => {
-            format!(
-                "{}, the primary of {group} at {at_ms}, is down",
-                lease.holder_name
-            )
+        Primary::Held(Lease { holder_name, .. }) => {
+            format!("{holder_name}, the primary of {group} at {at_ms}, is down")
         }
         _ if !app.view.has_group(group) => format!("{group} does not exist"),
         Primary::NotHeld => format!("{group} has no primary at {at_ms}"),
@@ -367,25 +361,17 @@ pub(crate) async fn get_route(
     IdPath(group): IdPath<GroupId>,
 ) -> Result<Json<Route>, ApiError> {
     let time = HybridTimestamp::from_time(app.view.status().cluster_time());
-    let node = app
-        .view
-        .leases()
-        .and_then(|update| route(&update.batch, group, time).cloned());
-    match node {
-        _ if !app.view.has_group(group) => {
-            Err(ApiError::not_found(format!("{group} does not exist")))
-        }
-        Some(node) => {
-            let exchange = app.view.exchange();
-            let address = exchange
-                .peers
-                .iter()
-                .find(|peer| peer.name == node)
-                .and_then(|peer| peer.service_address.clone());
-            Ok(Json(Route::new(node, address)))
-        }
-        None => Err(ApiError::not_found(format!("{group} has no lease"))),
+    let leases = app.view.leases();
+    if !app.view.has_group(group) {
+        return Err(ApiError::not_found(format!("{group} does not exist")));
     }
+    let Some(node) = leases.and_then(|update| route(&update.batch, group, time).cloned()) else {
+        return Err(ApiError::not_found(format!("{group} has no lease")));
+    };
+    let exchange = app.view.exchange();
+    let peer = exchange.peers.iter().find(|peer| peer.name == node);
+    let address = peer.and_then(|peer| peer.service_address.clone());
+    Ok(Json(Route::new(node, address)))
 }
 
 fn find_primary(view: &View, group: GroupId, at: HybridTimestamp) -> Primary {

@@ -381,13 +381,9 @@ impl WindowParameters {
             window.is_none_or(|window| window == snapshot.load.window)
         };
         let Some(snapshot) = snapshots.iter().rfind(is_requested) else {
-            return Err(ApiError::not_found(match snapshots.last() {
-                Some(latest) => {
-                    format!(
-                        "no statistics of this window: the latest is {}",
-                        latest.load.window
-                    )
-                }
+            let latest = snapshots.last().map(|snapshot| snapshot.load.window);
+            return Err(ApiError::not_found(match latest {
+                Some(latest) => format!("no statistics of this window: the latest is {latest}"),
                 None => "no window has ended yet".to_owned(),
             }));
         };

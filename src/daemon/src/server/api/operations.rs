@@ -32,12 +32,9 @@ fn change(change: RecordChange) -> AdminRequest {
 
 /// Executes a command and responds with 202 and its description.
 async fn accept(app: &App, command: AdminRequest) -> AcceptedResult {
-    let description = command.to_string();
+    let accepted = command.to_string();
     execute(app, command).await?;
-    let accepted = Accepted {
-        accepted: description,
-    };
-    Ok((StatusCode::ACCEPTED, Json(accepted)))
+    Ok((StatusCode::ACCEPTED, Json(Accepted { accepted })))
 }
 
 /// `POST /v1/operations`: executes an operation of the scenario format once, now.
@@ -121,11 +118,8 @@ pub(crate) async fn release_lease(
     IdPath(group): IdPath<GroupId>,
     Json(ReleaseLease { candidate }): Json<ReleaseLease>,
 ) -> AcceptedResult {
-    accept(
-        &app,
-        AdminRequest::Command(AdminCommand::ReleaseLease(group, candidate)),
-    )
-    .await
+    let command = AdminCommand::ReleaseLease(group, candidate);
+    accept(&app, AdminRequest::Command(command)).await
 }
 
 /// Drains, resumes, adds or removes the node of the path.

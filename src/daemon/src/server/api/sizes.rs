@@ -51,19 +51,14 @@ impl StoreQuery for SizesQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<SizeReport, ApiError> {
+        let buckets = self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get);
+        let invalid = |error| ApiError::bad_request(format!("by: {error}"));
         let width = match &self.by {
-            Some(text) => {
-                let width = text
-                    .parse()
-                    .map(Duration::from_millis)
-                    .or_else(|_| parse_width(text));
-                BucketWidth::Fixed(
-                    width.map_err(|error| ApiError::bad_request(format!("by: {error}")))?,
-                )
-            }
-            None => {
-                BucketWidth::ForCount(self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get))
-            }
+            Some(text) => BucketWidth::Fixed(match text.parse() {
+                Ok(millis) => Duration::from_millis(millis),
+                Err(_) => parse_width(text).map_err(invalid)?,
+            }),
+            None => BucketWidth::ForCount(buckets),
         };
         let largest = self.largest.map_or(0, NonZeroUsize::get);
         if largest > MAX_LARGEST {

@@ -129,9 +129,13 @@ pub(crate) async fn timeline(
     app.respond_json(|view| {
         let timeline = view.timeline();
         Ok(TimelineResponse {
-            events: timeline.events().cloned().collect(),
-            nodes: timeline.nodes().to_vec(),
-            holders: timeline.into_holders(),
+            events: timeline
+                .events
+                .into_iter()
+                .map(|(_, event)| event)
+                .collect(),
+            nodes: timeline.nodes,
+            holders: timeline.holders.into(),
         })
     })
     .await
