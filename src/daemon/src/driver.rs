@@ -88,30 +88,6 @@ struct Connection {
 }
 
 impl DriverRuntime {
-    fn start(driver: Driver, config: ClusterConfig) -> Self {
-        let now = driver_time();
-        let mut process = Self {
-            catalog: driver.catalog().clone(),
-            driver,
-            is_slice_due: false,
-            next_tick_at: now + config.timings.tick,
-            settings: Arc::default(),
-            config,
-            connections: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            started_at: now,
-            now,
-            clock_offset: wall_clock().offset_from(now),
-            is_outdated: false,
-            logged_refusal: None,
-            served: ServedGroups::default(),
-            outputs: Vec::new(),
-        };
-        process.show_catalog();
-        process.step(DriverInput::Placement(Input::Start));
-        process
-    }
-
     /// Starts the driver of a stored cluster on the machine `host`. See [`Driver::set_new_cluster`]
     /// for `is_new_cluster`.
     pub fn recover(
@@ -130,7 +106,26 @@ impl DriverRuntime {
         };
         let mut driver = Driver::new(started.catalog.clone(), config);
         driver.set_new_cluster(is_new_cluster);
-        let runtime = Self::start(driver, started.config.clone());
+        let now = driver_time();
+        let mut runtime = Self {
+            catalog: driver.catalog().clone(),
+            driver,
+            is_slice_due: false,
+            next_tick_at: now + started.config.timings.tick,
+            settings: Arc::default(),
+            config: started.config.clone(),
+            connections: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            started_at: now,
+            now,
+            clock_offset: wall_clock().offset_from(now),
+            is_outdated: false,
+            logged_refusal: None,
+            served: ServedGroups::default(),
+            outputs: Vec::new(),
+        };
+        runtime.show_catalog();
+        runtime.step(DriverInput::Placement(Input::Start));
         let update = started.leases.to_update();
         Recovered::new(runtime, started, update)
     }
@@ -175,9 +170,7 @@ impl DriverRuntime {
                 DriverOutput::SliceDue => self.is_slice_due = true,
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),
-                DriverOutput::NodeUp(node) => {
-                    self.emit(DaemonEvent::NodeUp(node));
-                }
+                DriverOutput::NodeUp(node) => self.emit(DaemonEvent::NodeUp(node)),
                 DriverOutput::NodeDown(node) => {
                     let member = self.driver.members().get(&node.name);
                     if member.is_some_and(|member| member.id == node.id && !member.is_leaving) {
@@ -363,11 +356,8 @@ impl StateMachine for DriverRuntime {
         if std::mem::take(&mut self.is_slice_due) {
             self.step(DriverInput::NextSlice);
         }
-        while let Some((_, id)) = self
-            .timers
-            .first()
-            .copied()
-            .filter(|(at, _)| *at <= self.now)
+        while let Some(&(at, id)) = self.timers.first()
+            && at <= self.now
         {
             self.transmit(id);
         }
@@ -382,9 +372,8 @@ impl StateMachine for DriverRuntime {
         reconnects: Reconnects,
     ) -> LocalTime {
         self.now += duration;
-        self.step(DriverInput::Placement(Input::Reply(
-            call.id, reply, reconnects,
-        )));
+        let input = Input::Reply(call.id, reply, reconnects);
+        self.step(DriverInput::Placement(input));
         self.now
     }
 
@@ -397,14 +386,12 @@ impl StateMachine for DriverRuntime {
         self.advance_to(at);
         match command {
             DriverCommand::Connected(id, socket, peer, allowed_names) => {
-                self.connections.insert(
-                    id,
-                    Connection {
-                        socket,
-                        peer,
-                        timer_at: LocalTime::ZERO,
-                    },
-                );
+                let connection = Connection {
+                    socket,
+                    peer,
+                    timer_at: LocalTime::ZERO,
+                };
+                self.connections.insert(id, connection);
                 self.step(DriverInput::Connected(id, allowed_names));
             }
             DriverCommand::Socket(id, SocketEvent::Received(bytes, _permit)) => {
@@ -418,11 +405,8 @@ impl StateMachine for DriverRuntime {
             }
             DriverCommand::Socket(id, SocketEvent::Closed) => self.close(id),
             DriverCommand::Revoked(id) => {
-                let node = self
-                    .driver
-                    .endpoint()
-                    .peer(id)
-                    .map(|hello| field::display(&hello.node.name));
+                let hello = self.driver.endpoint().peer(id);
+                let node = hello.map(|hello| field::display(&hello.node.name));
                 warn!(
                     node,
                     "closing a connection: the node's token or certificate is no longer valid"
@@ -465,18 +449,15 @@ impl StateMachine for DriverRuntime {
     }
 
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime> {
+        use MemberState::{Forgotten, Removed};
+
         let members = self.driver.members();
         let states = self.catalog.members();
         let names: BTreeSet<_> = states
             .iter()
             .map(|(name, _)| name)
             .chain(members.keys())
-            .filter(|name| {
-                !matches!(
-                    states.of(name),
-                    MemberState::Removed | MemberState::Forgotten
-                )
-            })
+            .filter(|name| !matches!(states.of(name), Removed | Forgotten))
             .collect();
         let placement = self.driver.placement();
         let time = self.cluster_time(self.now);
@@ -498,8 +479,9 @@ impl StateMachine for DriverRuntime {
             .min(status.groups - status.served);
         let node_status = |name: &NodeName| {
             let member = members.get(name);
+            let reported = member.and_then(|member| member.status);
             let state = match member {
-                Some(member) if member.status.is_some_and(|status| status.is_service_down) => {
+                _ if reported.is_some_and(|status| status.is_service_down) => {
                     NodeState::ServiceDown
                 }
                 Some(member) if member.is_up || member.status.is_some() => NodeState::Up,
@@ -508,9 +490,7 @@ impl StateMachine for DriverRuntime {
                 _ if member.map_or(status.unknown, held_by) > 0 => NodeState::Unknown,
                 _ => NodeState::Down,
             };
-            let ahead = member
-                .and_then(|member| member.status)
-                .map_or(SignedDuration::ZERO, |status| status.ahead_of_machine);
+            let ahead = reported.map_or(SignedDuration::ZERO, |status| status.ahead_of_machine);
             NodeStatus {
                 name: name.clone(),
                 id: member
@@ -521,20 +501,16 @@ impl StateMachine for DriverRuntime {
                 can_take_leases: placement.can_take_leases(name),
                 availability_zone: states.availability_zone(name).cloned(),
                 leases: member.map_or(0, served),
-                kept: KeptLeases::of(self.driver.placement().kept_by(name)),
-                trusted_in_ms: self
-                    .driver
-                    .placement()
-                    .trusted_in(name)
-                    .map(Duration::millis),
+                kept: KeptLeases::of(placement.kept_by(name)),
+                trusted_in_ms: placement.trusted_in(name).map(Duration::millis),
                 starts: 0,
                 clock_ahead_ms: (-ahead).millis() as f64,
             }
         };
         status.nodes = names.into_iter().map(node_status).collect();
         status.cluster = Some(self.catalog.record().identity);
-        status.drivers = vec![driver_state(Some(self.driver.placement().role()))];
-        status.without_candidate = self.driver.placement().groups_without_candidate() as u64;
+        status.drivers = vec![driver_state(Some(placement.role()))];
+        status.without_candidate = placement.groups_without_candidate() as u64;
         status.lease_wait = placement.lease_wait().map(|wait| wait.to_string());
         status.error = match self.driver.clock_state() {
             _ if self.driver.topology().is_empty() => Some("no node is connected".to_owned()),

@@ -18,23 +18,19 @@ pub(crate) fn log_event(event: &DaemonEvent) {
         DaemonEvent::DriverClock {
             driver,
             state: ClockState::Wrong(ahead),
-        } => {
-            warn!(
-                driver,
-                ahead_ms = ahead.millis(),
-                "this driver's clock differs from the nodes' by more than max-skew: it does not become active. Set the machine's clock"
-            );
-        }
+        } => warn!(
+            driver,
+            ahead_ms = ahead.millis(),
+            "this driver's clock differs from the nodes' by more than max-skew: it does not become active. Set the machine's clock"
+        ),
         DaemonEvent::DriverClock { driver, .. } => {
             info!(driver, "this driver's clock is right again");
         }
-        DaemonEvent::DriverClockMoved { driver, added } => {
-            warn!(
-                driver,
-                added_ms = added.millis(),
-                "cluster time differs from this machine's clock: the driver adds the difference"
-            );
-        }
+        DaemonEvent::DriverClockMoved { driver, added } => warn!(
+            driver,
+            added_ms = added.millis(),
+            "cluster time differs from this machine's clock: the driver adds the difference"
+        ),
         DaemonEvent::Disconnected(node, reason) => info!(%node, %reason, "connection closed"),
         DaemonEvent::Catalog(change) => log_catalog_change(change),
         DaemonEvent::Local(event) => log_local_event(event),
@@ -128,12 +124,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             behind_ms = lag.millis(),
             "this driver's clock is behind the stored leases, so it stays a standby until it has caught up"
         ),
-        DriverEvent::StoreSlow(true) => {
-            warn!(
-                driver,
-                "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
-            );
-        }
+        DriverEvent::StoreSlow(true) => warn!(
+            driver,
+            "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
+        ),
         DriverEvent::BatchTooLarge(reason) => warn!(
             "a batch is too large, so the driver stores smaller ones, and new tables may get no leases: {reason}"
         ),
@@ -142,12 +136,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             "no lease moves for balance while store calls take longer than balance-max-latency"
         ),
         DriverEvent::StoreSlow(false) => info!(driver, "the store answers in time again"),
-        DriverEvent::ReachesMoreNodes { own, active } => {
-            warn!(
-                driver,
-                own, active, "taking over: this driver reaches more nodes than the active one"
-            );
-        }
+        DriverEvent::ReachesMoreNodes { own, active } => warn!(
+            driver,
+            own, active, "taking over: this driver reaches more nodes than the active one"
+        ),
         // These events occur for every batch or lease, which is too often for the log.
         DriverEvent::BatchStored { .. } | DriverEvent::Redirected(_) => {}
         // `OutageReporter` logs the start and the end of each outage.

@@ -389,9 +389,7 @@ impl EventLoop {
             DaemonEvent::Driver {
                 event: DriverEvent::Halted(reason),
                 ..
-            } => {
-                return Err(DaemonError::Halted(reason.clone()));
-            }
+            } => return Err(DaemonError::Halted(reason.clone())),
             // The driver has stopped waiting for a write that is still running on its thread. Don't
             // report the outcome as unknown, because the real result will arrive.
             DaemonEvent::Driver {
@@ -462,23 +460,17 @@ impl EventLoop {
             write.add_simulated_delay(delay);
         }
         self.view.status.on_call_completed(&completed);
-        let CompletedCall {
-            call,
-            reply,
-            write,
-            store_time,
-            ..
-        } = completed;
         let duration = match self.speed {
             // Cluster time has advanced during the call.
             _ if self.store.has_threads() => self.loop_time() - self.machine.now(),
-            Speed::Times(_) => latency.max(store_time.floor_micros()),
+            Speed::Times(_) => latency.max(completed.store_time.floor_micros()),
             Speed::Max => latency,
         };
+        let CompletedCall { call, reply, .. } = completed;
         let completed_at =
             self.machine
                 .complete_store_call(duration, call, reply, self.store.reconnects());
-        if let Some(write) = write {
+        if let Some(write) = completed.write {
             let time = self.stored_time(completed_at);
             let stored = self.store.on_written_batch(write, time);
             self.view.on_stored(&*self.machine, stored);

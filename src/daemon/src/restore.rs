@@ -232,8 +232,7 @@ impl<'a> ContentsCheck<'a> {
             self.state.push(entry.clone());
         }
         self.copied.revision = revision;
-        self.copied.keys += 1;
-        self.copied.bytes += (entry.key.len() + entry.value.len()) as u64;
+        self.copied.add(entry);
         self.observer.on_progress(self.copied);
     }
 

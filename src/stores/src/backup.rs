@@ -46,7 +46,8 @@ pub struct BackupSummary {
 }
 
 impl BackupSummary {
-    fn add(&mut self, entry: &Entry) {
+    /// Counts an entry.
+    pub fn add(&mut self, entry: &Entry) {
         self.keys += 1;
         self.bytes += (entry.key.len() + entry.value.len()) as u64;
     }

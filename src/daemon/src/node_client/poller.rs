@@ -20,7 +20,7 @@ use leasehold_sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 use leasehold_stores::retry::Backoff;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::commands::{Command, CommandQueue, DriverCommand};
@@ -110,6 +110,7 @@ impl StatisticsPoller {
     }
 
     /// Runs until it is dropped.
+    #[allow(clippy::disallowed_methods, reason = "nodes run in real time")]
     pub async fn run(mut self) {
         loop {
             let time = self.context.directory.view.status().cluster_time();
@@ -162,10 +163,11 @@ pub(crate) fn next_report_in(time: ClusterTime) -> Duration {
 
 impl PollerContext {
     /// Repeats a request until it succeeds or the node is disconnected.
+    #[allow(clippy::disallowed_methods, reason = "nodes run in real time")]
     async fn poll_node(&self, request: StatisticsRequest) {
         let mut backoff = Backoff::new(self.config.retry_delay, MAX_RETRY_DELAY);
         loop {
-            let result = timeout(self.config.timeout, self.fetch(&request)).await;
+            let result = timeout(self.config.timeout, request.run(&self.directory)).await;
             let error = match result.unwrap_or(Err(NodeClientError::Timeout(self.config.timeout))) {
                 Ok(snapshot) => return self.publish(snapshot),
                 Err(error) => error,
@@ -176,10 +178,6 @@ impl PollerContext {
             }
             sleep(backoff.next_delay()).await;
         }
-    }
-
-    async fn fetch(&self, request: &StatisticsRequest) -> Result<KeySnapshot, NodeClientError> {
-        request.run(&self.directory).await
     }
 
     fn publish(&self, snapshot: KeySnapshot) {
@@ -225,11 +223,6 @@ impl PollerContext {
             warn!(%node, "the load of a node is not available: {error}");
         }
     }
-}
-
-#[allow(clippy::disallowed_methods, reason = "nodes run in real time")]
-async fn sleep(time: Duration) {
-    tokio::time::sleep(time).await;
 }
 
 /// A request for the statistics of a node in one window.

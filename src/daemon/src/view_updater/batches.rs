@@ -81,12 +81,8 @@ impl BatchReporter {
         self.count_changes(cluster, update);
         self.view.set_leases(update.clone());
         self.publish_changes(update);
-        if cluster
-            .cluster_settings()
-            .model
-            .rules()
-            .misreads(&update.batch)
-        {
+        let rules = cluster.cluster_settings().model.rules();
+        if rules.misreads(&update.batch) {
             self.count_misread_batch();
         }
         self.view.update_status(|status| status.batches += 1);
@@ -202,20 +198,15 @@ impl BatchReporter {
 
     /// Shows and logs the size and timing of a stored batch.
     pub(super) fn show_stored(&self, write: WriteStats, renewal: Option<Renewal>) {
-        let WriteStats {
-            row,
-            encode_time,
-            store_time,
-            ..
-        } = write;
+        let row = write.row;
         debug!(
             revision = row.revision,
             cause = row.cause,
             format = row.format,
             changed = row.changed,
             record_bytes = row.record_bytes,
-            encode_us = encode_time.as_micros(),
-            store_us = store_time.as_micros(),
+            encode_us = write.encode_time.as_micros(),
+            store_us = write.store_time.as_micros(),
             margin_ms = renewal.map(|renewal| renewal.margin_ms),
             "batch stored"
         );
@@ -225,8 +216,8 @@ impl BatchReporter {
             status.naive_bytes = row.naive_bytes;
             status.total_stored_bytes = status.total_stored_bytes.saturating_add(row.stored_bytes);
             status.total_naive_bytes = status.total_naive_bytes.saturating_add(row.naive_bytes);
-            status.encode_us = encode_time.micros();
-            status.store_us = store_time.micros();
+            status.encode_us = write.encode_time.micros();
+            status.store_us = write.store_time.micros();
             if !row.is_delta() {
                 status.snapshots += 1;
             }

@@ -34,7 +34,6 @@ use crate::metrics::observe;
 use crate::node_loads::NodeLoad;
 use crate::outage_reporter::OutageReporter;
 use crate::state_machine::StateMachine;
-use crate::status::Status;
 use crate::store_client::batch_matcher::StoredBatch;
 use crate::view::View;
 use crate::view_updater::batches::BatchReporter;
@@ -439,13 +438,9 @@ impl ViewUpdater {
         {
             return;
         }
-        let Status {
-            groups,
-            accepted,
-            without_candidate,
-            ..
-        } = self.view.status();
-        let expected = groups.saturating_sub(without_candidate);
+        let status = self.view.status();
+        let accepted = status.accepted;
+        let expected = status.groups.saturating_sub(status.without_candidate);
         if accepted >= expected {
             self.grant_progress = None;
         } else if let Some(before) = self.grant_progress.replace(GrantProgress {
@@ -470,6 +465,7 @@ mod tests {
     use crate::clock::driver_time;
     use crate::driver::DriverRuntime;
     use crate::environment::SystemEnvironment;
+    use crate::status::Status;
 
     /// The driver of a new cluster without nodes, before the first turn of its event loop.
     fn new_driver() -> (DriverRuntime, ViewUpdater, Arc<View>) {

@@ -88,27 +88,20 @@ impl StatusWriter {
     /// does not cover this, because a store that hangs refuses nothing, and a standby may not write
     /// at all.
     fn silence_error(&self, cluster: &dyn StateMachine) -> Option<String> {
-        let silence = self
-            .unanswered_since
-            .filter(|_| !cluster.is_simulated())?
-            .elapsed();
-        let limit = cluster
-            .cluster_settings()
-            .timings
-            .due_within()
-            .max(MAX_STALL);
+        let since = self.unanswered_since.filter(|_| !cluster.is_simulated())?;
+        let silence = since.elapsed();
+        let timings = cluster.cluster_settings().timings;
+        let limit = timings.due_within().max(MAX_STALL);
         (silence > limit).then(|| format!("the store has not answered for {} s", silence.as_secs()))
     }
 
     /// Shows whether the store accepts writes, and records how long a batch write took.
     pub(crate) fn on_call_completed(&mut self, completed: &CompletedCall) {
-        if !matches!(
-            completed.reply,
-            StoreReply::Unknown(_) | StoreReply::Unavailable(_)
-        ) {
+        let reply = &completed.reply;
+        if !matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_)) {
             self.unanswered_since = None;
         }
-        match &completed.reply {
+        match reply {
             StoreReply::Unknown(_) => {}
             // These replies don't show whether the store accepts writes. For example, reads and
             // deletions succeed even on a full disk.
