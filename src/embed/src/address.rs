@@ -24,43 +24,18 @@ mod tests {
 
     #[test]
     fn advertised_address_is_reachable_from_the_driver() {
+        // The hosts of the node and the driver, where the node listens, and what it advertises.
         for (local, driver, listen, expected) in [
-            (
-                "127.0.0.1:5",
-                "127.0.0.1:7117",
-                "127.0.0.1:9",
-                Some("127.0.0.1:9"),
-            ),
-            (
-                "10.0.0.2:5",
-                "10.0.0.2:7117",
-                "127.0.0.1:9",
-                Some("127.0.0.1:9"),
-            ),
-            ("10.0.0.2:5", "10.0.0.1:7117", "127.0.0.1:9", None),
-            (
-                "10.0.0.2:5",
-                "10.0.0.1:7117",
-                "0.0.0.0:9",
-                Some("10.0.0.2:9"),
-            ),
-            (
-                "10.0.0.2:5",
-                "10.0.0.1:7117",
-                "10.1.0.2:9",
-                Some("10.1.0.2:9"),
-            ),
-            (
-                "[fd00::2]:5",
-                "[fd00::1]:7117",
-                "[::]:9",
-                Some("[fd00::2]:9"),
-            ),
+            ("127.0.0.1", "127.0.0.1", "127.0.0.1", Some("127.0.0.1")),
+            ("10.0.0.2", "10.0.0.2", "127.0.0.1", Some("127.0.0.1")),
+            ("10.0.0.2", "10.0.0.1", "127.0.0.1", None),
+            ("10.0.0.2", "10.0.0.1", "0.0.0.0", Some("10.0.0.2")),
+            ("10.0.0.2", "10.0.0.1", "10.1.0.2", Some("10.1.0.2")),
+            ("fd00::2", "fd00::1", "::", Some("fd00::2")),
         ] {
-            let [local, driver, listen] =
-                [local, driver, listen].map(|address| address.parse().unwrap());
-            let expected = expected.map(|address| address.parse().unwrap());
-            let address = reachable_address(local, driver, listen);
+            let at = |ip: &str, port| SocketAddr::new(ip.parse().unwrap(), port);
+            let address = reachable_address(at(local, 5), at(driver, 7117), at(listen, 9));
+            let expected = expected.map(|ip| at(ip, 9));
             assert_eq!(address, expected, "{local} {driver} {listen}");
         }
     }

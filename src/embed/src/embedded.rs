@@ -199,7 +199,6 @@ impl EmbeddedNode {
     }
 
     /// Starts a node without waiting for a driver.
-    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     #[doc(hidden)]
     pub fn start(
         options: NodeOptions,
@@ -286,16 +285,13 @@ impl EmbeddedNode {
         };
         let thread = thread::Builder::new().name("node".to_owned()).spawn(run);
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
-        let client = client(LOOK_UP_TIMEOUT);
-        Ok((
-            Self(Arc::new(Inner {
-                handle,
-                drivers,
-                client,
-                result,
-            })),
-            events,
-        ))
+        let inner = Inner {
+            handle,
+            drivers,
+            client: client(LOOK_UP_TIMEOUT),
+            result,
+        };
+        Ok((Self(Arc::new(inner)), events))
     }
 
     #[doc(hidden)]
@@ -306,12 +302,10 @@ impl EmbeddedNode {
     /// Begins a request to a group. `None` if the node may not serve the group now.
     pub fn begin_request(&self, group: GroupId) -> Option<RequestGuard> {
         let (begun_at, wall_clock) = (uptime(), wall_clock());
-        let (lease, expires_at) = self
-            .0
-            .handle
-            .call(|node, now| node.begin_request(now, group))?;
+        let handle = self.handle();
+        let (lease, expires_at) = handle.call(|node, now| node.begin_request(now, group))?;
         Some(RequestGuard {
-            handle: self.0.handle.clone(),
+            handle: handle.clone(),
             node: lease.holder_id,
             lease: LeaseId {
                 group,

@@ -192,7 +192,6 @@ impl NodeRuntime {
     /// # Errors
     /// If all drivers refuse the node before one has accepted it, if another process replaces it,
     /// or if it was removed before its start.
-    #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub(crate) async fn run(mut self) -> Result<(), NodeError> {
         let result = self.run_until_left().await;
         let handle = self.handle.clone();
@@ -340,11 +339,8 @@ impl NodeRuntime {
             match client.upgrade(&url, CONNECT_PATH, PROTOCOL).await {
                 Ok((stream, addresses)) => {
                     let (socket, transfer) = Socket::new();
-                    post(LinkEvent::Connected(
-                        socket,
-                        addresses.local_addr(),
-                        addresses.remote_addr(),
-                    ));
+                    let (local, peer) = (addresses.local_addr(), addresses.remote_addr());
+                    post(LinkEvent::Connected(socket, local, peer));
                     transfer
                         .run(stream, &|event| post(LinkEvent::Socket(event)))
                         .await;
@@ -377,14 +373,9 @@ impl NodeRuntime {
                     );
                 }
                 link.socket = Some(socket);
-                if link.peer.replace(peer) != Some(peer)
-                    && self
-                        .links
-                        .iter()
-                        .filter(|link| link.peer == Some(peer))
-                        .count()
-                        > 1
-                {
+                let is_new_peer = link.peer.replace(peer) != Some(peer);
+                let links_to_peer = self.links.iter().filter(|link| link.peer == Some(peer));
+                if is_new_peer && links_to_peer.count() > 1 {
                     warn!("two URLs of --driver lead to {peer}: give each driver only once");
                 }
                 node.on_connected(uptime(), driver, address.map(|address| address.to_string()));
@@ -477,12 +468,8 @@ impl NodeRuntime {
 }
 
 fn new_incarnation(name: NodeName, id: NodeId, config: &NodeConfig) -> Node {
-    Node::new(
-        uptime(),
-        Incarnation { name, id },
-        config.clone(),
-        random_seed(),
-    )
+    let incarnation = Incarnation { name, id };
+    Node::new(uptime(), incarnation, config.clone(), random_seed())
 }
 
 fn summary(node: &mut Node, links: &[Link], totals: Totals) -> NodeSummary {

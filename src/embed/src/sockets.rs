@@ -62,14 +62,12 @@ impl Socket {
     pub fn new() -> (Self, Transfer) {
         let (queue, outgoing) = unbounded_channel();
         let (close_on_drop, closed) = oneshot::channel();
-        (
-            Self {
-                queue,
-                queued_bytes: 0,
-                _close_on_drop: close_on_drop,
-            },
-            Transfer { outgoing, closed },
-        )
+        let socket = Self {
+            queue,
+            queued_bytes: 0,
+            _close_on_drop: close_on_drop,
+        };
+        (socket, Transfer { outgoing, closed })
     }
 
     /// Number of bytes that are not written yet.

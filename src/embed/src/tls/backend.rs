@@ -266,18 +266,13 @@ impl Configs {
                 client_verifier,
             }
         });
-        let own_validity = identity
-            .as_ref()
-            .and_then(|identity| identity.validity.clone());
+        let mut validities = Vec::from_iter(authorities.validity);
+        validities.extend(identity.as_ref().and_then(|own| own.validity.clone()));
         Self {
             client: Arc::new(client),
             server,
             identity,
-            validities: authorities
-                .validity
-                .into_iter()
-                .chain(own_validity)
-                .collect(),
+            validities,
             verdicts: Mutex::default(),
         }
     }
@@ -380,10 +375,8 @@ impl ExpiryWarnings {
             }
             self.0.insert(file.clone(), (state, now));
             let file = file.display();
-            match until
-                .checked_duration_since(now)
-                .map(humantime::format_duration)
-            {
+            let left = until.checked_duration_since(now);
+            match left.map(humantime::format_duration) {
                 Some(left) => warn!(%file, "a certificate expires in {left}: replace the file"),
                 None => {
                     warn!(%file, "a certificate has expired: replace the file, or new connections fail");
