@@ -163,21 +163,15 @@ impl Metastorage for FaultyStore {
                 (rng.random_range(0..100), rng.random())
             };
             if percent < faults.write_failure_percent {
-                let reason = "injected fault: write failed";
-                return Err(StoreError::Unavailable(Reason::new(
-                    ReasonKind::Injected,
-                    reason,
-                )));
+                let reason = Reason::new(ReasonKind::Injected, "injected fault: write failed");
+                return Err(StoreError::Unavailable(reason));
             }
             if percent < faults.write_failure_percent + faults.unknown_outcome_percent {
                 if is_applied {
                     self.store.invoke(transaction)?;
                 }
-                let reason = "injected fault: connection lost";
-                return Err(StoreError::UnknownOutcome(Reason::new(
-                    ReasonKind::Injected,
-                    reason,
-                )));
+                let reason = Reason::new(ReasonKind::Injected, "injected fault: connection lost");
+                return Err(StoreError::UnknownOutcome(reason));
             }
         }
         let mut outcome = self.store.invoke(transaction)?;
@@ -299,13 +293,9 @@ pub fn corrupt_value(entry: &mut Entry, random: u64) {
 mod tests {
     use super::*;
     use crate::memory::MemoryStore;
-    use crate::store::Op;
 
     fn put(store: &dyn Metastorage, value: u8) -> Result<Outcome, StoreError> {
-        store.invoke(Transaction {
-            success: vec![Op::Put(b"key".as_slice().into(), [value].as_slice().into())],
-            ..Transaction::default()
-        })
+        store.invoke(Transaction::put(b"key", vec![value]))
     }
 
     /// Makes 1,000 writes, and counts four outcomes in this order: acknowledged, failed, unknown

@@ -120,10 +120,8 @@ impl Metastorage for MemoryStore {
 impl CrashableStore for MemoryStore {
     fn truncate_to(&self, revision: Revision) -> Result<(), StoreError> {
         let mut state = self.shared.lock()?;
-        let compacted = state.position.compacted;
-        if revision < compacted {
-            let wanted = revision;
-            return Err(StoreError::Compacted { wanted, compacted });
+        if revision < state.position.compacted {
+            return Err(state.position.compacted_error(revision));
         }
         while state.position.revision > revision {
             state.undo_last_revision();
@@ -154,12 +152,7 @@ impl State {
 
     fn undo_last_revision(&mut self) {
         let last = self.position.revision;
-        for key in self
-            .changed_keys
-            .remove(&last)
-            .iter()
-            .flat_map(|keys| &**keys)
-        {
+        for key in &*self.changed_keys.remove(&last).unwrap_or_default() {
             self.remove_version(key, last);
         }
         self.position.revision = last.saturating_sub(1);

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::store::{
-    Bytes, Change, Condition, Entry, MAX_VALUE_BYTES, Op, Outcome, Range, Reason, ReasonKind,
-    Revision, StoreError, Transaction, WatchEvent,
+    Bytes, Change, Condition, Entry, MAX_VALUE_BYTES, Op, Outcome, Range, Revision, StoreError,
+    Transaction, WatchEvent, bad_request,
 };
 
 /// The versions of all keys, and the keys that each revision changed.
@@ -110,7 +110,7 @@ impl Position {
         }
     }
 
-    const fn compacted_error(&self, wanted: Revision) -> StoreError {
+    pub(crate) const fn compacted_error(&self, wanted: Revision) -> StoreError {
         StoreError::Compacted {
             wanted,
             compacted: self.compacted,
@@ -239,8 +239,7 @@ pub fn decide<H: History>(
             Op::GetPrefix(prefix) => {
                 let stored = range(history, &Range::prefix(prefix), revision)?;
                 let stored = stored.into_iter().map(|entry| (entry.key.clone(), entry));
-                let mut entries = BTreeMap::new();
-                entries.extend(stored);
+                let mut entries: BTreeMap<_, _> = stored.collect();
                 for (key, written) in writes.iter().filter(|(key, _)| key.starts_with(prefix)) {
                     match written {
                         Some(entry) => entries.insert(key.clone(), entry.clone()),
@@ -325,12 +324,9 @@ impl Limits {
         } = transaction;
         let operations = conditions.len() + success.len() + failure.len();
         if operations > self.max_operations {
-            return Err(StoreError::Invalid(Reason::new(
-                ReasonKind::BadRequest,
-                format!(
-                    "{operations} conditions and operations exceed the limit of {}",
-                    self.max_operations
-                ),
+            return Err(bad_request(format!(
+                "{operations} conditions and operations exceed the limit of {}",
+                self.max_operations
             )));
         }
         for condition in conditions {
@@ -390,12 +386,9 @@ fn check_distinct_keys(branch: &[Op]) -> Result<(), StoreError> {
         if let Op::Put(key, _) | Op::Delete(key) = op
             && !written.insert(key)
         {
-            return Err(StoreError::Invalid(Reason::new(
-                ReasonKind::BadRequest,
-                format!(
-                    "key `{}` is written twice in one branch",
-                    key.escape_ascii()
-                ),
+            return Err(bad_request(format!(
+                "key `{}` is written twice in one branch",
+                key.escape_ascii()
             )));
         }
     }

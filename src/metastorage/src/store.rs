@@ -27,7 +27,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::store::error::{Reason, ReasonKind, StoreError};
+pub use crate::store::error::{Reason, ReasonKind, StoreError, bad_request};
 pub use crate::store::revision::Revision;
 
 /// Maximum size of a value in any store, bytes.

@@ -266,15 +266,8 @@ pub struct BackupReader<'a> {
     consumed: usize,
     last_key: Option<Bytes>,
     summary: BackupSummary,
-    /// `None` until the trailer has been read.
-    trailer: Option<Trailer>,
-}
-
-/// The numbers of keys and bytes that a backup claims to contain.
-#[derive(Clone, Copy, Debug, Default)]
-struct Trailer {
-    keys: u64,
-    bytes: u64,
+    /// The totals that the backup claims to contain. `None` until the trailer has been read.
+    trailer: Option<BackupSummary>,
 }
 
 impl<'a> BackupReader<'a> {
@@ -355,11 +348,7 @@ impl<'a> BackupReader<'a> {
     /// and its revisions and version number fit together.
     fn check_entry(&self, entry: &Entry) -> Result<(), BackupReadError> {
         let key = entry.key.escape_ascii();
-        if self
-            .last_key
-            .as_ref()
-            .is_some_and(|last| *last >= entry.key)
-        {
+        if self.last_key.as_ref() >= Some(&entry.key) {
             return Err(self.damaged(format!("key `{key}` is not in ascending order")));
         }
         let created = entry.create_revision;
@@ -458,7 +447,11 @@ impl<'a> BackupReader<'a> {
         let keys = u64::from_le_bytes(self.read_array()?);
         let bytes = u64::from_le_bytes(self.read_array()?);
         self.verify_checksum()?;
-        self.trailer = Some(Trailer { keys, bytes });
+        self.trailer = Some(BackupSummary {
+            keys,
+            bytes,
+            ..self.summary
+        });
         let offset = self.offset;
         match self.read_array::<1>() {
             Err(BackupReadError::Truncated { .. }) => Ok(()),
@@ -471,7 +464,7 @@ impl<'a> BackupReader<'a> {
     }
 
     fn check_totals(&self) -> Result<(), BackupReadError> {
-        let Trailer { keys, bytes } = self.trailer.unwrap_or_default();
+        let BackupSummary { keys, bytes, .. } = self.trailer.unwrap_or_default();
         if (keys, bytes) == (self.summary.keys, self.summary.bytes) {
             return Ok(());
         }

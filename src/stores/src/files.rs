@@ -44,6 +44,14 @@ pub fn is_part_of_empty_volume(name: &str) -> bool {
     ["lost+found", ".snapshot", ".zfs"].contains(&name)
 }
 
+/// Removes a file. A missing one is no error.
+pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Creates a file that never has a more permissive mode than `model`. Fails if the name exists,
 /// even as a link.
 pub(crate) fn create_with_mode_of(model: &Path, path: &Path) -> io::Result<File> {

@@ -78,6 +78,11 @@ impl StoreError {
     }
 }
 
+/// The error for a request that breaks a rule of the store.
+pub fn bad_request(message: impl Into<String>) -> StoreError {
+    StoreError::Invalid(Reason::new(ReasonKind::BadRequest, message))
+}
+
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

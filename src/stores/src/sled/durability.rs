@@ -4,7 +4,7 @@
 //! revisions. `Database::recover` reads all three.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use leasehold_metastorage::store::{Reason, ReasonKind, Revision, StoreError};
@@ -127,10 +127,7 @@ impl RedoFile {
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.0) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        files::remove_if_exists(&self.0)
     }
 }
 
@@ -166,10 +163,8 @@ impl DurableRevision {
             }
             Ok(file)
         };
-        match open() {
-            Ok(file) => Ok(Self { path, file }),
-            Err(error) => Err(file_error("open", &path, error)),
-        }
+        let file = open().map_err(|error| file_error("open", &path, error))?;
+        Ok(Self { path, file })
     }
 
     /// Checks the revision that sled recovered, and updates the file if it is behind.
@@ -214,12 +209,12 @@ impl DurableRevision {
 
 fn read_record(mut file: &File) -> io::Result<Vec<u8>> {
     let mut record = Vec::new();
-    file.seek(SeekFrom::Start(0))?;
+    file.rewind()?;
     file.take(REVISION_BYTES + 1).read_to_end(&mut record)?;
     Ok(record)
 }
 
 fn write_revision(mut file: &File, revision: Revision) -> io::Result<()> {
-    file.seek(SeekFrom::Start(0))?;
+    file.rewind()?;
     file.write_all(&rows::encode_number(REVISION_FILE.as_bytes(), revision))
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use leasehold_metastorage::mvcc::{Limits, Position};
-use leasehold_metastorage::store::{Entry, Reason, ReasonKind, Revision, StoreError};
+use leasehold_metastorage::store::{Entry, Revision, StoreError, bad_request};
 
 use crate::sled::commit::Commit;
 use crate::sled::database::Database;
@@ -24,11 +24,7 @@ pub struct HistoryWriter {
 impl HistoryWriter {
     pub(super) fn new(database: Arc<Database>) -> Result<Self, StoreError> {
         if database.position()?.revision > 0 {
-            let reason = "a history needs an empty store";
-            return Err(StoreError::Invalid(Reason::new(
-                ReasonKind::BadRequest,
-                reason,
-            )));
+            return Err(bad_request("a history needs an empty store"));
         }
         Ok(Self {
             database,
@@ -48,10 +44,7 @@ impl HistoryWriter {
             Some(previous) if previous == last => {}
             _ => {
                 let reason = format!("revision {revision} does not follow revision {last}");
-                return Err(StoreError::Invalid(Reason::new(
-                    ReasonKind::BadRequest,
-                    reason,
-                )));
+                return Err(bad_request(reason));
             }
         }
         for entry in &entries {

@@ -48,7 +48,7 @@ use leasehold_metastorage::mvcc::Cursor;
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
     CrashableStore, Entry, Metastorage, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
-    Transaction, Watch, WatchEvent,
+    Transaction, Watch, WatchEvent, bad_request,
 };
 
 use crate::backup::{BackupReader, BackupSummary};
@@ -350,9 +350,8 @@ impl Metastorage for SledStore {
 
 impl CrashableStore for SledStore {
     fn truncate_to(&self, revision: Revision) -> Result<(), StoreError> {
-        Err(StoreError::Invalid(Reason::new(
-            ReasonKind::BadRequest,
-            format!("can't truncate to revision {revision}: sled has synced later revisions"),
+        Err(bad_request(format!(
+            "can't truncate to revision {revision}: sled has synced later revisions"
         )))
     }
 }

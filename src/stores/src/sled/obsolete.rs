@@ -80,10 +80,7 @@ impl SupersededCache {
         rows: &Rows<'_>,
         revision: Revision,
     ) -> Result<Vec<KeyVersion<StoredValue>>, StoreError> {
-        if self
-            .revisions
-            .front()
-            .is_some_and(|oldest| oldest.revision == revision)
+        if self.revisions.front().map(|oldest| oldest.revision) == Some(revision)
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.versions -= oldest.versions.len();

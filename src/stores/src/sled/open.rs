@@ -13,7 +13,7 @@ use fs2::FileExt;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::backup::with_restore_advice;
-use crate::files::{NewDirectories, directory_of, is_part_of_empty_volume};
+use crate::files::{NewDirectories, directory_of, is_part_of_empty_volume, remove_if_exists};
 use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
@@ -157,11 +157,8 @@ pub(crate) fn open_to_read<G>(
 /// files.
 fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreError> {
     let no_store = |reason: &str| {
-        let path = path.display();
-        StoreError::Unavailable(Reason::new(
-            ReasonKind::NoStore,
-            format!("no store in {path}: {reason}"),
-        ))
+        let message = format!("no store in {}: {reason}", path.display());
+        StoreError::Unavailable(Reason::new(ReasonKind::NoStore, message))
     };
     let files = match fs::read_dir(path) {
         Err(error) if error.kind() == ErrorKind::NotFound && create_if_missing => return Ok(()),
@@ -299,13 +296,6 @@ fn remove_leftovers(path: &Path, exists: bool) -> io::Result<bool> {
         Err(_) => {}
     }
     Ok(false)
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 fn initialize(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {

@@ -45,10 +45,8 @@ impl Database {
         writer.space.check_compaction(&self.path)?;
         writer.room_bytes = writer.room_bytes.max(writer.version_bytes);
         let mut commit = Commit::default();
-        commit.rows.insert(
-            rows::ROOM_ROW,
-            rows::encode_number(rows::ROOM_ROW, writer.room_bytes),
-        );
+        let record = rows::encode_number(rows::ROOM_ROW, writer.room_bytes);
+        commit.rows.insert(rows::ROOM_ROW, record);
         self.move_overlay_to_sled(&mut writer)?;
         self.write_to_sled(&mut writer, commit)?;
         drop(writer);
