@@ -251,10 +251,8 @@ impl MemberStates {
 
     /// Sets the availability zone of a node. It has no effect for an unknown node.
     pub fn set_availability_zone(&mut self, name: &str, zone: Option<AvailabilityZone>) {
-        if let Some(entry) = self
-            .nodes
-            .get_mut(name)
-            .filter(|entry| entry.availability_zone != zone)
+        if let Some(entry) = self.nodes.get_mut(name)
+            && entry.availability_zone != zone
         {
             entry.availability_zone = zone;
             entry.count_change();

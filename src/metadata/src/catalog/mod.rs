@@ -182,14 +182,11 @@ impl Catalog {
 
     /// The replicas of a group.
     pub fn assignment(&self, group: GroupId) -> Assignment {
-        self.record
-            .pinned
-            .get(&group)
-            .cloned()
-            .unwrap_or_else(|| Assignment {
-                stable: self.placement.replicas(group).clone(),
-                pending: Arc::default(),
-            })
+        let pinned = self.record.pinned.get(&group).cloned();
+        pinned.unwrap_or_else(|| Assignment {
+            stable: self.placement.replicas(group).clone(),
+            pending: Arc::default(),
+        })
     }
 
     /// The replicas of all groups.
@@ -201,14 +198,11 @@ impl Catalog {
 
     /// Whether a node has a replica of a group, or is getting one.
     pub fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
-        match self.record.pinned.get(&group) {
-            Some(assignment) => assignment.has_replica_on(name),
-            None => self
-                .placement
-                .replicas(group)
-                .iter()
-                .any(|replica| replica.name == *name),
+        if let Some(assignment) = self.record.pinned.get(&group) {
+            return assignment.has_replica_on(name);
         }
+        let replicas = self.placement.replicas(group);
+        replicas.iter().any(|replica| replica.name == *name)
     }
 
     /// A table or zone as reports name it: `table 7`, or `zone Default` if its name is known.
@@ -410,21 +404,18 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_format::model::ids::GroupKind;
     use leasehold_format::model::time::{DEFAULT_MAX_SKEW, WallTime};
 
     use super::*;
+    use crate::catalog::node_names::numbered_nodes;
     use crate::catalog::record::{ClusterKind, RecordVersion};
 
     /// A new cluster with 40 tables.
-    fn catalog_with(nodes: usize, replicas: u32, partitions: u32) -> Catalog {
-        let names: Vec<NodeName> = (1..=nodes)
-            .map(|number| format!("node{number}").into())
-            .collect();
+    fn catalog_with(nodes: u32, replicas: u32, partitions: u32) -> Catalog {
         let mut record = ClusterRecord {
             seed: 1,
             replicas,
-            members: MemberStates::new(&names),
+            members: MemberStates::new(&numbered_nodes(&[], nodes)),
             history: [RecordVersion::default()].into(),
             ..ClusterRecord::default()
         };
@@ -470,6 +461,15 @@ mod tests {
         catalog.with_record(catalog.with_members(members))
     }
 
+    /// Puts the nodes into availability zones, whose names are one letter each.
+    fn with_zones(catalog: &Catalog, zones: &str) -> Catalog {
+        let mut members = catalog.members().clone();
+        for (name, zone) in catalog.nodes().iter().zip(zones.chars()) {
+            members.set_availability_zone(name, Some(zone.to_string().into()));
+        }
+        catalog.with_record(catalog.with_members(members))
+    }
+
     fn groups_with_other_replicas(old: &Catalog, new: &Catalog) -> Vec<GroupId> {
         old.groups()
             .filter(|group| old.assignment(*group) != new.assignment(*group))
@@ -479,18 +479,11 @@ mod tests {
     #[test]
     fn only_the_replicas_of_an_added_or_removed_node_move() {
         let hashed = catalog_with(6, 3, 25);
-        let moving = hashed
-            .apply(
-                1,
-                &RecordChange::StartMoves(hashed.groups().collect()),
-                &|_| Availability::TakesLeases,
-            )
-            .unwrap();
-        let pinned = moving
-            .apply(2, &RecordChange::FinishMoves, &|_| {
-                Availability::TakesLeases
-            })
-            .unwrap();
+        let all_up = |_: &NodeName| Availability::TakesLeases;
+        let start = RecordChange::StartMoves(hashed.groups().collect());
+        let moving = hashed.apply(1, &start, &all_up).unwrap();
+        let finish = RecordChange::FinishMoves;
+        let pinned = moving.apply(2, &finish, &all_up).unwrap();
         assert_eq!(Catalog::decode(moving.encoded().clone()).unwrap(), moving);
         for old in [hashed, pinned] {
             for (name, state) in [
@@ -507,16 +500,10 @@ mod tests {
                         new.has_replica_on(group, &name)
                     );
                     let stable = new.assignment(group).stable;
-                    assert_eq!(
-                        (
-                            stable.len(),
-                            stable
-                                .iter()
-                                .filter(|replica| old.has_replica_on(group, &replica.name))
-                                .count()
-                        ),
-                        (3, 2)
-                    );
+                    let is_kept =
+                        |replica: &&AssignedReplica| old.has_replica_on(group, &replica.name);
+                    let kept = stable.iter().filter(is_kept).count();
+                    assert_eq!((stable.len(), kept), (3, 2));
                 }
             }
         }
@@ -525,12 +512,7 @@ mod tests {
     #[test]
     fn replicas_are_spread_over_availability_zones_and_few_move() {
         for (replicas, expected) in [(2, [0, 1, 1]), (3, [1, 1, 1]), (5, [1, 2, 2])] {
-            let plain = catalog_with(9, replicas, 500);
-            let mut members = plain.members().clone();
-            for (name, zone) in plain.nodes().iter().zip("aaaabbbcc".chars()) {
-                members.set_availability_zone(name, Some(zone.to_string().into()));
-            }
-            let spread = plain.with_record(plain.with_members(members));
+            let spread = with_zones(&catalog_with(9, replicas, 500), "aaaabbbcc");
             let without = with_state(&spread, "node1", MemberState::Removing);
             for catalog in [&spread, &without] {
                 for assignment in catalog.assignments().values() {
@@ -558,31 +540,17 @@ mod tests {
     fn only_the_removal_of_a_running_node_needs_another_to_take_its_leases() {
         let pair = catalog_with(2, 1, 25);
         for (down, is_accepted) in [("", true), ("node1", true), ("node2", false)] {
-            assert_eq!(
-                node(&pair, NodeCommand::Remove, "node1", down).is_ok(),
-                is_accepted
-            );
+            let result = node(&pair, NodeCommand::Remove, "node1", down);
+            assert_eq!(result.is_ok(), is_accepted);
         }
-        assert!(
-            node(
-                &catalog_with(1, 1, 25),
-                NodeCommand::Remove,
-                "node1",
-                "node1"
-            )
-            .is_ok()
-        );
+        let single = catalog_with(1, 1, 25);
+        assert!(node(&single, NodeCommand::Remove, "node1", "node1").is_ok());
     }
 
     #[test]
     fn new_tables_and_removals_give_each_partition_a_replica_that_can_take_its_lease() {
-        let plain = catalog_with(6, 2, 25);
-        let mut members = plain.members().clone();
-        for (name, zone) in plain.nodes().iter().zip("ababab".chars()) {
-            members.set_availability_zone(name, Some(zone.to_string().into()));
-        }
-        members.set(&"node1".into(), MemberState::Draining);
-        let old = plain.with_record(plain.with_members(members));
+        let spread = with_zones(&catalog_with(6, 2, 25), "ababab");
+        let old = with_state(&spread, "node1", MemberState::Draining);
         let availability = |node: &NodeName| match &**node {
             "node2" => Availability::Down,
             _ => Availability::TakesLeases,
@@ -620,10 +588,8 @@ mod tests {
             (Add, "new"),
         ] {
             let once = node(&catalog(), command, name, "").unwrap();
-            assert_eq!(
-                node(&once, command, name, "").unwrap().members(),
-                once.members()
-            );
+            let twice = node(&once, command, name, "").unwrap();
+            assert_eq!(twice.members(), once.members());
             assert_eq!(once.members().count(), 3);
         }
     }

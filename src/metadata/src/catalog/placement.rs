@@ -131,15 +131,9 @@ impl Placement {
             Some(self.zones[node])
         };
         let mut replicas = replicas.to_vec();
-        let replaced = replicas
-            .iter()
-            .position(|replica| replica.name == new.name)
-            .or_else(|| {
-                replicas
-                    .iter()
-                    .position(|replica| zone_of(replica) == zone_of(new))
-            });
-        if let Some(index) = replaced {
+        let on_same_node = replicas.iter().position(|old| old.name == new.name);
+        let in_same_zone = || replicas.iter().position(|old| zone_of(old) == zone_of(new));
+        if let Some(index) = on_same_node.or_else(in_same_zone) {
             replicas.remove(index);
         } else {
             replicas.pop();

@@ -18,7 +18,7 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments
 use leasehold_injected_bugs::inject;
 use semver::Version;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::catalog::assumed_ages::AssumedAges;
 use crate::catalog::command::CommandId;
@@ -149,14 +149,10 @@ impl ClusterRecord {
             || new.timings.max_skew < old.timings.max_skew;
         if is_lowered && old.model.rules().waits_for_lost_leases {
             let kept = self.replaced_timings.map(ReplacedTimings::waits);
-            let Waits {
-                lease_interval,
-                max_skew,
-                ..
-            } = Waits::of(old.timings).max(kept);
+            let waits = Waits::of(old.timings).max(kept);
             self.replaced_timings = Some(ReplacedTimings {
-                lease_interval,
-                max_skew,
+                lease_interval: waits.lease_interval,
+                max_skew: waits.max_skew,
                 version: self.version().number,
             });
         }
@@ -226,10 +222,7 @@ impl ClusterRecord {
             return Err(InvalidRecord("`replaced_timings` is not valid".to_owned()));
         }
         if !self.limits.are_default() {
-            check_ranges(
-                FixedLimits::KEYS.iter(),
-                &serde_json::json!({ "limits": self.limits }),
-            )?;
+            check_ranges(FixedLimits::KEYS.iter(), &json!({ "limits": self.limits }))?;
         }
         // The remaining checks are only for real clusters. An imported cluster may have settings
         // that no driver accepts, and its batches must still be readable.

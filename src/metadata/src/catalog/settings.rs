@@ -14,7 +14,7 @@ use crate::catalog::duration::text;
 use crate::catalog::error::SettingError;
 use crate::catalog::rules::Model;
 use crate::catalog::setting::{Key, check_ranges};
-use crate::catalog::storage_policy::StorageFormat;
+use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::catalog::timings::Timings;
 use crate::settings;
 
@@ -179,11 +179,11 @@ settings! {
             => key("snapshot-every", Number, Cluster);
         /// How long old batches are kept, in cluster time.
         #[serde(with = "text")]
-        retain: Duration = Duration::from_secs(10 * 60) => key("retain", Time, Cluster);
+        retain: Duration = RetentionConfig::default().batches => key("retain", Time, Cluster);
         /// How long size records are kept before they are merged, in cluster time. They are kept at
         /// least as long as their batches.
         #[serde(with = "text")]
-        retain_sizes: Duration = Duration::from_secs(24 * 60 * 60) => key("retain-sizes", Time, Cluster);
+        retain_sizes: Duration = RetentionConfig::default().sizes => key("retain-sizes", Time, Cluster);
         /// Who deletes old history from etcd, which affects all its applications. With driver, the
         /// active driver does. With external, etcd itself or another program does. With auto, the
         /// driver does only while etcd holds nothing but keys of leasehold.

@@ -137,12 +137,8 @@ impl Evidence {
     /// renewal was due, the cause is the holder. Otherwise it is lost writes, or whatever has kept
     /// the driver from renewing for the longest time.
     fn diagnose_lapse(&self, lapse: &Lapse, from: ClusterTime, now: ClusterTime) -> Diagnosis {
-        let mut steps = vec![self.step(
-            lapse.renewed_at,
-            StepKind::LastRenewal,
-            "last renewal",
-            None,
-        )];
+        let renewed_at = lapse.renewed_at;
+        let mut steps = vec![self.step(renewed_at, StepKind::LastRenewal, "last renewal", None)];
         if lapse.expiration <= now || self.is_dump {
             let time = lapse.expiration;
             let setting = Some(StepSetting::LeaseInterval);
@@ -166,7 +162,7 @@ impl Evidence {
             | OutageCause::Unknown => true,
             _ => self.is_dump && !cause.is_planned(),
         };
-        if let Some(time) = self.activated_at.filter(|time| *time > lapse.renewed_at) {
+        if let Some(time) = self.activated_at.filter(|time| *time > renewed_at) {
             if cause.is_planned() && time > lapse.at {
                 cause = OutageCause::NoDriver;
             }
@@ -293,12 +289,8 @@ impl Evidence {
 
     pub(super) fn activation_step(&self, time: ClusterTime) -> OutageStep {
         let text = "a driver became active";
-        self.step(
-            time,
-            StepKind::DriverActive,
-            text,
-            Some(StepSetting::Takeover),
-        )
+        let setting = Some(StepSetting::Takeover);
+        self.step(time, StepKind::DriverActive, text, setting)
     }
 
     pub(super) fn step(

@@ -198,9 +198,8 @@ impl OutageDetector {
     pub fn on_report(&mut self, report: &NodeReport, now: ClusterTime, groups: Option<Groups<'_>>) {
         // A node whose clock is ahead can report a time that is still in the driver's future.
         let sent = report.sent.time().min(now);
-        let (Some(previous), Some(groups)) =
-            (self.evidence.record_report(report, sent, now), groups)
-        else {
+        let previous = self.evidence.record_report(report, sent, now);
+        let (Some(previous), Some(groups)) = (previous, groups) else {
             return;
         };
         // The driver found an empty store, but this node has held leases, so the store has lost
@@ -439,11 +438,8 @@ impl OutageDetector {
             self.log.progress(now).number > 0
         };
         if may_lack_outage {
-            groups.extend(
-                assignments
-                    .keys()
-                    .filter(|group| batch.get(**group).is_none()),
-            );
+            let assigned = assignments.keys();
+            groups.extend(assigned.filter(|group| batch.get(**group).is_none()));
         }
         self.lost(&groups, from, Symptom::Inherited { has_offers }, now);
     }

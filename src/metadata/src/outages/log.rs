@@ -99,14 +99,12 @@ impl OutageLog {
             Some(to) => self.progress.end = self.progress.end.max(to),
             None => self.open_changes.push(record.clone()),
         }
-        self.entries.insert(
-            number,
-            Entry {
-                record,
-                stored_in: None,
-                was_stored: false,
-            },
-        );
+        let entry = Entry {
+            record,
+            stored_in: None,
+            was_stored: false,
+        };
+        self.entries.insert(number, entry);
         if self.entries.len() > MAX_UNSTORED
             && let Some((&oldest, _)) = self.entries.iter().find(|(_, entry)| entry.has_ended())
         {

@@ -214,13 +214,9 @@ impl OutageRecord {
     /// A paragraph for the user that describes the cause, and says how exact the times are.
     pub fn explanation(&self) -> String {
         use OutageCause::*;
-        let Outage {
-            cause,
-            at_least,
-            is_measured,
-            ..
-        } = self.outage;
-        if is_measured {
+        let cause = self.outage.cause;
+        let at_least = self.outage.at_least;
+        if self.outage.is_measured {
             let description = match cause {
                 Unknown => {
                     "The driver has found no cause. It notices most outages only when a lease has expired, and it \
@@ -265,11 +261,8 @@ impl OutageRecord {
         } else {
             "The times are the driver's estimate, from its leases and from the reports of its nodes."
         };
-        let sentences = [cause.description(), limits, assumption];
-        let sentences: Vec<_> = sentences
-            .into_iter()
-            .filter(|sentence| !sentence.is_empty())
-            .collect();
+        let mut sentences = vec![cause.description(), limits, assumption];
+        sentences.retain(|sentence| !sentence.is_empty());
         sentences.join(" ")
     }
 

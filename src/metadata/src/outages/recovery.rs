@@ -115,12 +115,8 @@ impl OpenOutage {
     /// The groups of a failed node that can't fail over, because none of their replicas is up.
     pub(super) fn find_stranded(&self, span: &Span, groups: Groups<'_>) -> Vec<GroupId> {
         use OutageCause::{NodeLost, NodeRestarted, NodeStopped};
-        if self.is_idle
-            || !matches!(
-                self.record.outage.cause,
-                NodeLost | NodeRestarted | NodeStopped
-            )
-        {
+        let cause = self.record.outage.cause;
+        if self.is_idle || !matches!(cause, NodeLost | NodeRestarted | NodeStopped) {
             return Vec::new();
         }
         let waiting = span.waiting.iter();

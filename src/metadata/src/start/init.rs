@@ -83,18 +83,16 @@ impl InitRequest {
     /// # Errors
     /// If its fields don't fit each other, or a setting is unknown or has the wrong type.
     pub fn validate(&self) -> Result<Settings, SettingError> {
-        if self
-            .cluster_id
-            .is_some_and(|id| !self.old_drivers_stopped || id == ClusterId::default())
+        if let Some(id) = self.cluster_id
+            && (!self.old_drivers_stopped || id == ClusterId::default())
         {
             return Err(SettingError(
                 "`cluster_id` must be the id of a cluster, and needs `old_drivers_stopped`"
                     .to_owned(),
             ));
         }
-        if self
-            .longest_lease
-            .is_some_and(|lease| self.cluster_id.is_none() || !LEASE_INTERVALS.contains(&lease))
+        if let Some(lease) = self.longest_lease
+            && (self.cluster_id.is_none() || !LEASE_INTERVALS.contains(&lease))
         {
             return Err(SettingError(
                 "`longest_lease_ms` must be a valid lease interval, and needs `cluster_id`"
@@ -133,24 +131,18 @@ pub fn initialize(
     }
     loop {
         if let Some(started) = plan()?.commit(store, environment)? {
-            let record = started.catalog.record();
+            let (catalog, config) = (&started.catalog, &started.config);
+            let record = catalog.record();
             return Ok(Initialized {
                 cluster_id: record.identity.id,
                 generation: record.identity.generation,
                 groups: record.tables.group_count(),
-                wait_ms: started
-                    .catalog
-                    .earlier_generation_wait()
-                    .map(|wait| wait.millis()),
+                wait_ms: catalog.earlier_generation_wait().map(Duration::millis),
                 nodes: record.members.names(),
-                replace_after_ms: started
-                    .config
-                    .failures
-                    .replace_after
-                    .map(|time| time.millis()),
+                replace_after_ms: config.failures.replace_after.map(Duration::millis),
                 replicas: record.replicas,
-                format: started.config.store.format.to_string(),
-                layout: started.config.store.layout,
+                format: config.store.format.to_string(),
+                layout: config.store.layout,
                 notes: started.notes,
             });
         }

@@ -168,11 +168,8 @@ impl Start {
             notes
                 .push("`history-compaction` has no effect, because it is only for etcd".to_owned());
         }
-        check_capacity(
-            store,
-            replaced.catalog.as_ref(),
-            &Catalog::new(record.clone()),
-        )?;
+        let planned = Catalog::new(record.clone());
+        check_capacity(store, replaced.catalog.as_ref(), &planned)?;
         Ok(Self {
             stored_settings,
             settings,

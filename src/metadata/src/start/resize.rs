@@ -71,11 +71,9 @@ pub(super) fn resize(
     }
     let mut changes = Vec::new();
     for (verb, from, to) in [("drops", &old, &objects), ("creates", &objects, &old)] {
-        changes.extend(
-            [GroupKind::Table, GroupKind::Zone]
-                .map(|kind| describe_missing(verb, kind, from, to))
-                .concat(),
-        );
+        for kind in [GroupKind::Table, GroupKind::Zone] {
+            changes.extend(describe_missing(verb, kind, from, to));
+        }
     }
 
     for name in ["nodes", "replicas", "seed"] {

@@ -38,6 +38,7 @@ impl Form {
     pub(crate) fn parse(self, value: &Value) -> Result<Vec<Value>, SettingError> {
         let text = &to_text(value);
         let number = text.parse().map(Value::Number);
+        let micros = |text| parse_micros(text).map(|time| Value::from(time.micros()));
         Ok(match self {
             Self::Plain => vec![value.clone()],
             Self::Name => vec![to_lowercase(value)],
@@ -48,27 +49,17 @@ impl Form {
             Self::Time => vec![duration_text(parse_duration(text)?).into()],
             Self::Millis => vec![parse_millis(text)?.millis().into()],
             Self::MillisOrNever if text.eq_ignore_ascii_case(NEVER) => vec![Value::Null],
-            Self::MillisOrNever => vec![
-                parse_millis(text)
-                    .map_err(|why| SettingError(format!("{why}. You can also write `{NEVER}`")))?
-                    .millis()
-                    .into(),
-            ],
+            Self::MillisOrNever => Self::Millis
+                .parse(value)
+                .map_err(|why| SettingError(format!("{why}. You can also write `{NEVER}`")))?,
             Self::Range => {
                 let (min, max) = text.split_once("..").unwrap_or((text, text));
-                vec![
-                    parse_micros(min)?.micros().into(),
-                    parse_micros(max)?.micros().into(),
-                ]
+                vec![micros(min)?, micros(max)?]
             }
             Self::Percentiles if text.contains('=') => parse_percentiles(text)?
                 .map(|time| time.micros().into())
                 .into(),
-            Self::Percentiles => vec![
-                parse_micros(text)?.micros().into(),
-                Value::Null,
-                Value::Null,
-            ],
+            Self::Percentiles => vec![micros(text)?, Value::Null, Value::Null],
         })
     }
 
