@@ -8,9 +8,11 @@ use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_scenario::{Action, Scenario, Source};
+use leasehold_metadata::config::Origin;
+use leasehold_scenario::{Action, Operation, Scenario, Source};
 use leasehold_sim::campaign::{DEFAULT_SEEDS, run_duration};
 use leasehold_sim::transcript::Filter;
+use leasehold_sim::verdict::has_random_faults;
 use leasehold_text::duration;
 
 use crate::args::cluster::ClusterArgs;
@@ -18,6 +20,7 @@ use crate::args::operations::OperationArgs;
 use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::stores::SimulatedStore;
+use crate::output::basis::Basis;
 use crate::output::{self, CommandError, file};
 
 /// Check under simulated faults that no lease is lost or held twice
@@ -170,6 +173,24 @@ impl Check {
             None if self.time_limit.is_some() => 0..u64::MAX,
             None if scenario.swarm.is_some() => 0..DEFAULT_SEEDS,
             None => scenario.seed..scenario.seed.saturating_add(1),
+        }
+    }
+
+    /// The seed, if exactly one runs.
+    pub(super) fn only_seed(&self, scenario: &Scenario) -> Option<u64> {
+        let seeds = self.seeds(scenario);
+        self.replay
+            .or((seeds.end - seeds.start == 1).then_some(seeds.start))
+    }
+
+    /// The operations that the user has chosen. `--do` adds its operations after the scenario's.
+    pub(super) fn own_operations<'a>(&self, basis: &'a Basis) -> &'a [Operation] {
+        let operations = &basis.scenario.operations;
+        let is_saved_seed = basis.scenario.swarm.is_none() && has_random_faults(&basis.scenario);
+        if is_saved_seed || basis.settings.origin("operation") == Origin::BuiltIn {
+            &operations[operations.len().saturating_sub(self.operations.texts.len())..]
+        } else {
+            operations
         }
     }
 

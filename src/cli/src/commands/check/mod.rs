@@ -1,9 +1,9 @@
 //! `leasehold check`: simulates a scenario with many seeds and checks its invariants.
 //!
 //! The runs of one scenario with different seeds are called a *campaign*. The simulator crate runs
-//! them. This module builds the scenario from the flags in `args.rs`, and starts the campaign or
-//! replays one seed. `replay.rs` has the faults of a violation reduced to those that cause it.
-//! `text.rs`, `json.rs` and `page.rs` print the results.
+//! them. This module builds the scenario from the flags in `args.rs`, and runs the campaign.
+//! `replay.rs` runs a single seed again, and has the faults of a violation reduced to those that
+//! cause it. `text.rs`, `json.rs` and `page.rs` print the results.
 
 pub(crate) mod args;
 mod expectations;
@@ -24,30 +24,39 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Operation, Scenario, keys};
+use leasehold_scenario::{Scenario, keys};
 use leasehold_sim::campaign::{Campaign, CampaignSummary, run_duration, set_run_duration};
-use leasehold_sim::verdict::{Demands, Verdict, has_random_faults};
 
 use crate::args::operations::{EARLIER_OR_LONGER, warn_of_operations_before_their_node};
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::args::Check;
 use crate::commands::check::json::CampaignJson;
 use crate::commands::check::progress::{Interrupt, Progress};
-use crate::commands::check::replay::{explain, print_transcript, save_scenario};
-use crate::commands::check::report::{CampaignReport, ViolationReport};
+use crate::commands::check::report::CampaignReport;
 use crate::commands::scenarios;
 use crate::output::basis::Basis;
-use crate::output::{self, CommandError, file, print_message, warn};
+use crate::output::{self, CommandError, print_message, warn};
 
 impl Check {
     pub(crate) fn run(mut self, given: UserSettings) -> Result<(), CommandError> {
         self.given = given;
         let basis = self.basis()?;
         self.validate_page(&basis.scenario)?;
-        match self.replay {
-            Some(seed) => self.replay(&basis, seed),
-            None => self.run_campaign(&basis),
+        if let (Some(seed), Some(file)) = (self.replay, &self.save) {
+            self.save_seed(&basis.scenario, seed, file)?;
         }
+        let interrupt = Interrupt::on_signal()?;
+        let report = match self.replay {
+            Some(seed) => self.replay(&basis, seed, &interrupt)?,
+            None => self.run_campaign(&basis, &interrupt)?,
+        };
+        let printed = if self.trace {
+            Ok(())
+        } else {
+            self.print(&report)
+        };
+        self.write_page(&report, &interrupt)?;
+        exit_result(&report, &interrupt).and(printed)
     }
 
     /// The scenario with the settings of the command line, validated.
@@ -88,11 +97,9 @@ impl Check {
         }
         // A percentile of a built-in swarm describes many seeds together. The random faults of a
         // single seed can take up most of its run.
-        let seeds = self.seeds(&scenario);
-        let is_single_seed = self.replay.is_some() || seeds.end - seeds.start == 1;
         if settings.origin("expect") == Origin::BuiltIn
             && scenario.swarm.is_some()
-            && is_single_seed
+            && self.only_seed(&scenario).is_some()
         {
             scenario
                 .expectations
@@ -133,9 +140,12 @@ impl Check {
                 .any(|key| key.value(scenario) != key.value(&built_in)))
     }
 
-    fn run_campaign(&self, basis: &Basis) -> Result<(), CommandError> {
+    fn run_campaign<'a>(
+        &'a self,
+        basis: &'a Basis,
+        interrupt: &Interrupt,
+    ) -> Result<CampaignReport<'a>, CommandError> {
         let scenario = &basis.scenario;
-        let interrupt = Interrupt::on_signal()?;
         let seeds = self.seeds(scenario);
         if seeds.is_empty() {
             return Err(CommandError::Usage(format!(
@@ -144,7 +154,6 @@ impl Check {
             )));
         }
         let seed_count = seeds.end - seeds.start;
-        let only_seed = (seed_count == 1).then_some(seeds.start);
         let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
         let max_jobs = usize::try_from(seed_count).unwrap_or(usize::MAX);
         let jobs = self.jobs.map_or_else(cores, usize::from).min(max_jobs);
@@ -175,57 +184,13 @@ impl Check {
             failed.extend(summary.failed.clone());
         }
         failed.sort_by_key(|result| result.seed);
-        let mut report = self.campaign_report(basis, summary, jobs, elapsed, &interrupt);
+        let is_interrupted = interrupt.signal().is_some();
+        let mut report = CampaignReport::new(self, basis, summary, jobs, elapsed, is_interrupted);
         for result in failed {
             let violation = self.investigate(scenario, result, &interrupt.is_set);
             report.violations.push(violation);
         }
-        let printed = self.print(&report);
-        let seed = report
-            .violations
-            .first()
-            .map(|found| found.result.seed)
-            .or_else(|| report.verdict.first_unmet()?.worst_seed)
-            .or(only_seed);
-        self.write_page(&report, seed, &interrupt)?;
-        exit_result(&report, &interrupt).and(printed)
-    }
-
-    /// The operations that the user has chosen. `--do` adds its operations after the scenario's.
-    fn own_operations<'a>(&self, basis: &'a Basis) -> &'a [Operation] {
-        let operations = &basis.scenario.operations;
-        let is_saved_seed = basis.scenario.swarm.is_none() && has_random_faults(&basis.scenario);
-        if is_saved_seed || basis.settings.origin("operation") == Origin::BuiltIn {
-            &operations[operations.len().saturating_sub(self.operations.texts.len())..]
-        } else {
-            operations
-        }
-    }
-
-    /// Judges the finished runs. The caller adds the reports of their violations.
-    fn campaign_report<'a>(
-        &'a self,
-        basis: &'a Basis,
-        summary: CampaignSummary,
-        jobs: usize,
-        elapsed: Duration,
-        interrupt: &Interrupt,
-    ) -> CampaignReport<'a> {
-        let demands = Demands {
-            scenario: &basis.scenario,
-            own_operations: self.own_operations(basis),
-            allows_unchecked: self.allow_unchecked,
-        };
-        CampaignReport {
-            args: self,
-            basis,
-            verdict: Verdict::of(&demands, &summary),
-            summary,
-            violations: Vec::new(),
-            jobs,
-            elapsed,
-            is_interrupted: interrupt.signal().is_some(),
-        }
+        Ok(report)
     }
 
     fn print(&self, report: &CampaignReport<'_>) -> Result<(), CommandError> {
@@ -238,55 +203,6 @@ impl Check {
             Some(violation) => violation.to_text(self),
             None => text::to_text(report),
         })
-    }
-
-    fn replay(&self, basis: &Basis, seed: u64) -> Result<(), CommandError> {
-        let scenario = &basis.scenario;
-        let drawn = scenario.for_seed(seed);
-        if let Some(file) = &self.save {
-            // With `--force`, the saved file may overwrite the scenario file from which it was
-            // generated.
-            file::check(
-                file,
-                self.force,
-                &self.given.files.except(&["save", "scenario"]),
-            )?;
-            save_scenario(&drawn, file, self.force)?;
-        }
-        let interrupt = Interrupt::on_signal()?;
-        let campaign = Campaign {
-            scenario,
-            store_factory: self.store.factory(),
-            jobs: 1,
-            stop: &interrupt.is_set,
-        };
-        let progress = Progress::start(Some(1), None);
-        let result = if self.trace {
-            print_transcript(&campaign, seed, self.filter(&drawn)?)?
-        } else {
-            campaign.run_seed(seed, &mut ())?
-        };
-
-        let mut summary = CampaignSummary::default();
-        if !result.is_stopped_early {
-            summary.add(result.clone());
-        }
-        let mut report = self.campaign_report(basis, summary, 1, progress.finish(), &interrupt);
-        if result.violation.is_some() {
-            report.violations.push(ViolationReport {
-                explanation: explain(&drawn, self.store.factory(), &result),
-                result,
-                shrunk: None,
-                scenario_file: None,
-            });
-        }
-        let printed = if self.trace {
-            Ok(())
-        } else {
-            self.print(&report)
-        };
-        self.write_page(&report, Some(seed), &interrupt)?;
-        exit_result(&report, &interrupt).and(printed)
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_scenario::Scenario;
-use leasehold_sim::campaign::{Campaign, RunResult, StoreFactory, run};
+use leasehold_sim::campaign::{Campaign, CampaignSummary, RunResult, StoreFactory, run};
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
@@ -16,17 +16,71 @@ use leasehold_sim::transcript::{Filter, Transcript};
 use crate::commands::check::args::Check;
 use crate::commands::check::failure::Failure;
 use crate::commands::check::page::SeedPage;
-use crate::commands::check::progress::Interrupt;
+use crate::commands::check::progress::{Interrupt, Progress};
 use crate::commands::check::report::{
     CampaignReport, ViolationReport, violation_file_stem, violation_scenario,
 };
 use crate::commands::check::text::describe_violation;
+use crate::output::basis::Basis;
 use crate::output::{CommandError, Context, file, print_message, stdout, warn};
 
 /// If a run is too long for its page, the page shows this much before and after a failure.
 const TIME_AROUND_FAILURE: Duration = Duration::from_secs(60);
 
 impl Check {
+    /// Runs the seed of `--replay`, and prints its transcript if `--trace` is given.
+    pub(super) fn replay<'a>(
+        &'a self,
+        basis: &'a Basis,
+        seed: u64,
+        interrupt: &Interrupt,
+    ) -> Result<CampaignReport<'a>, CommandError> {
+        let drawn = basis.scenario.for_seed(seed);
+        let campaign = Campaign {
+            scenario: &basis.scenario,
+            store_factory: self.store.factory(),
+            jobs: 1,
+            stop: &interrupt.is_set,
+        };
+        let progress = Progress::start(Some(1), None);
+        let result = if self.trace {
+            print_transcript(&campaign, seed, self.filter(&drawn)?)?
+        } else {
+            campaign.run_seed(seed, &mut ())?
+        };
+        let mut summary = CampaignSummary::default();
+        if !result.is_stopped_early {
+            summary.add(result.clone());
+        }
+        let elapsed = progress.finish();
+        let is_interrupted = interrupt.signal().is_some();
+        let mut report = CampaignReport::new(self, basis, summary, 1, elapsed, is_interrupted);
+        if result.violation.is_some() {
+            report.violations.push(ViolationReport {
+                explanation: explain(&drawn, self.store.factory(), &result),
+                result,
+                shrunk: None,
+                scenario_file: None,
+            });
+        }
+        Ok(report)
+    }
+
+    /// Writes the schedule of a seed as a scenario file.
+    pub(super) fn save_seed(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        file: &Path,
+    ) -> Result<(), CommandError> {
+        // With `--force`, the saved file may overwrite the scenario file from which it was
+        // generated.
+        let inputs = self.given.files.except(&["save", "scenario"]);
+        file::check(file, self.force, &inputs)?;
+        let text = scenario.for_seed(seed).to_toml().context(file.display())?;
+        file::write(file, text.as_bytes(), self.force)
+    }
+
     /// Removes the faults that are not needed to cause a violation, saves the result as a scenario
     /// file, and runs it again to collect the timeline for the report.
     pub(super) fn investigate(
@@ -61,23 +115,26 @@ impl Check {
         }
     }
 
-    /// If `--html` is given, runs `seed` again to record its events, and writes the page. After a
-    /// violation it runs the shortened list of faults, so that the page shows the same run as the
-    /// report.
+    /// If `--html` is given, runs the worst seed again to record its events, and writes the page.
+    /// After a violation it runs the shortened list of faults, so that the page shows the same
+    /// run as the report.
     pub(super) fn write_page(
         &self,
         report: &CampaignReport<'_>,
-        seed: Option<u64>,
         interrupt: &Interrupt,
     ) -> Result<(), CommandError> {
         let Some(file) = &self.html else {
             return Ok(());
         };
+        let found = report.violations.first();
+        let seed = found
+            .map(|found| found.result.seed)
+            .or_else(|| report.verdict.first_unmet()?.worst_seed)
+            .or(self.only_seed(&report.basis.scenario));
         let Some(seed) = seed else {
             warn("no page is written, because no seed has failed: choose one with --replay");
             return Ok(());
         };
-        let found = report.violations.first();
         let failure = Failure::of(&report.verdict);
         let drawn = report.basis.scenario.for_seed(seed);
         let mut filter = self.filter(&drawn)?;
@@ -146,7 +203,7 @@ impl Check {
 }
 
 /// Runs a seed and prints its events.
-pub(crate) fn print_transcript(
+fn print_transcript(
     campaign: &Campaign<'_>,
     seed: u64,
     filter: Filter,
@@ -178,7 +235,7 @@ pub(crate) fn print_transcript(
 }
 
 /// Repeats the run of a violation, and collects what explains it.
-pub(crate) fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
+fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
     let mut explanation = Explanation::new(
         result
             .violation
@@ -188,16 +245,6 @@ pub(crate) fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResu
     // If the store can't be created, the report has no timeline.
     let _ = run(scenario, store, &AtomicBool::new(false), &mut explanation);
     explanation
-}
-
-/// Writes a scenario file. Replaces an existing one only with `force`.
-pub(crate) fn save_scenario(
-    scenario: &Scenario,
-    file: &Path,
-    force: bool,
-) -> Result<(), CommandError> {
-    let text = scenario.to_toml().context(file.display())?;
-    file::write(file, text.as_bytes(), force)
 }
 
 /// Writes the schedule of a violation as a scenario file in the current directory. Existing files

@@ -11,7 +11,7 @@ use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 use leasehold_sim::shrink::ShrinkResult;
-use leasehold_sim::verdict::{Verdict, store_majority};
+use leasehold_sim::verdict::{Demands, Verdict, store_majority};
 
 use crate::commands::check::args::Check;
 use crate::output::basis::Basis;
@@ -30,7 +30,33 @@ pub(crate) struct CampaignReport<'a> {
     pub is_interrupted: bool,
 }
 
-impl CampaignReport<'_> {
+impl<'a> CampaignReport<'a> {
+    /// Judges the finished runs. The caller adds the reports of their violations.
+    pub(super) fn new(
+        args: &'a Check,
+        basis: &'a Basis,
+        summary: CampaignSummary,
+        jobs: usize,
+        elapsed: Duration,
+        is_interrupted: bool,
+    ) -> Self {
+        let demands = Demands {
+            scenario: &basis.scenario,
+            own_operations: args.own_operations(basis),
+            allows_unchecked: args.allow_unchecked,
+        };
+        Self {
+            args,
+            basis,
+            verdict: Verdict::of(&demands, &summary),
+            summary,
+            violations: Vec::new(),
+            jobs,
+            elapsed,
+            is_interrupted,
+        }
+    }
+
     /// Whether each seed has faults at other times.
     pub(crate) const fn has_random_schedule(&self) -> bool {
         self.basis.scenario.swarm.is_some()
