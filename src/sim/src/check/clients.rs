@@ -183,11 +183,8 @@ impl ClientCheck {
         // time can be behind that clock, for example after a driver was frozen, so in such
         // scenarios no lease is recorded as expired. See the scenario
         // `former-driver-keeps-later-time`.
-        let Some(view) = self
-            .node_views
-            .get_mut(&index)
-            .filter(|_| !self.cluster_time_may_lag)
-        else {
+        let view = self.node_views.get_mut(&index);
+        let Some(view) = view.filter(|_| !self.cluster_time_may_lag) else {
             return;
         };
         let batch = &view.batch;

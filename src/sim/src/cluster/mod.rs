@@ -576,7 +576,7 @@ impl Cluster {
             Event::SafeTime => self.on_safe_time(),
             Event::Operation(index) => self.run_scheduled_operation(index),
             Event::NodeUp(index) => self.start_node(index),
-            // Operations such as `restart-storm` queue all their stops in advance. A stop that
+            // Operations such as `upgrade` queue all their stops in advance. A stop that
             // comes after the scenario's `heal` is skipped, because all faults must have ended by
             // then.
             Event::NodeDown(_) | Event::NodeLeaves { .. } | Event::Upgraded { .. }

@@ -173,11 +173,7 @@ impl Experiment {
         } else {
             Vec::from_iter(busiest.clone())
         };
-        let driver_host = if self.driver_host.is_some() {
-            busiest
-        } else {
-            None
-        };
+        let driver_host = busiest.filter(|_| self.driver_host.is_some());
         Self {
             trial,
             nodes,
@@ -314,10 +310,8 @@ impl Experiment {
         let mut simulation = trial.start(self.faults(at))?;
         let mut outages = EndedOutages::default();
         let recovery = Budgets::of(&trial.scenario).recovery;
-        simulation.run_for(
-            at + self.duration.unwrap_or_default() + recovery,
-            &mut outages,
-        )?;
+        let recovered_at = at + self.duration.unwrap_or_default() + recovery;
+        simulation.run_for(recovered_at, &mut outages)?;
         // If all replicas of a partition were on the failed nodes, it is served again only after
         // the driver has replaced these nodes. Simulate until then, or the forecast would say that
         // the partition never comes back. See the test
@@ -359,22 +353,17 @@ impl Experiment {
             for group in trial.state.catalog.groups().filter(is_stranded) {
                 match self.duration {
                     None => _ = lost.insert(group),
-                    Some(longest)
-                        if outages
-                            .groups
-                            .get(&group)
-                            .is_none_or(|outage| outage.longest < longest) =>
-                    {
-                        outages.groups.insert(
-                            group,
-                            EndedOutage {
+                    Some(longest) => {
+                        let known = outages.groups.get(&group);
+                        if known.is_none_or(|outage| outage.longest < longest) {
+                            let outage = EndedOutage {
                                 longest,
                                 longest_from: at,
                                 back_at: at + longest,
-                            },
-                        );
+                            };
+                            outages.groups.insert(group, outage);
+                        }
                     }
-                    Some(_) => {}
                 }
             }
         }

@@ -155,15 +155,10 @@ impl FromStr for Axis {
             )
         };
         let (name, range) = text.split_once('=').ok_or_else(malformed)?;
-        let setting = Setting::ALL
-            .into_iter()
-            .find(|setting| setting.name() == name)
-            .ok_or_else(|| {
-                format!(
-                    "unknown setting `{name}`: expected one of {}",
-                    Setting::ALL.map(Setting::name).join(", ")
-                )
-            })?;
+        let Some(setting) = Setting::ALL.into_iter().find(|known| known.name() == name) else {
+            let names = Setting::ALL.map(Setting::name).join(", ");
+            return Err(format!("unknown setting `{name}`: expected one of {names}"));
+        };
         let (range, steps) = match range
             .split_once(':')
             .map(|(range, steps)| (range, steps.parse()))

@@ -119,17 +119,12 @@ impl Trial {
     /// user gave a value, it is zero or the maximum skew, depending on the model.
     pub fn clock_skew(&self) -> Duration {
         let scenario = &self.scenario;
-        self.clock_skew.unwrap_or(
-            if scenario
-                .model
-                .defaults(scenario.cluster.nodes)
-                .assumes_equal_clocks
-            {
-                Duration::ZERO
-            } else {
-                scenario.timings.max_skew
-            },
-        )
+        let defaults = scenario.model.defaults(scenario.cluster.nodes);
+        match self.clock_skew {
+            Some(skew) => skew,
+            None if defaults.assumes_equal_clocks => Duration::ZERO,
+            None => scenario.timings.max_skew,
+        }
     }
 
     /// Returns a small cluster with the same timings, which is quick to simulate. One write renews
@@ -223,12 +218,10 @@ impl Trial {
     /// leases.
     pub fn busiest_node(&self) -> Vec<NodeName> {
         let mut counts = BTreeMap::<_, (usize, usize)>::new();
-        for (group, holder) in self
-            .state
-            .catalog
-            .groups()
-            .filter_map(|group| Some((group, self.holder(group)?)))
-        {
+        for group in self.state.catalog.groups() {
+            let Some(holder) = self.holder(group) else {
+                continue;
+            };
             let node = std::slice::from_ref(holder);
             let (moved, all) = counts.entry(node).or_default();
             *moved += usize::from(self.can_fail_over(group, node));
@@ -247,18 +240,12 @@ impl Trial {
     /// Among equally large tables it returns the one with the highest id, which is the worst case,
     /// because the driver grants its leases last.
     pub fn largest_object(&self) -> Option<(GroupKind, i32)> {
-        let largest = self
-            .state
-            .catalog
-            .tables()
-            .iter()
-            .max_by_key(|((kind, id), partitions)| {
-                let group = GroupId::first_of(*kind, *id);
-                (
-                    self.can_fail_over(group, self.holder(group).cloned().as_slice()),
-                    *partitions,
-                )
-            });
+        let objects = self.state.catalog.tables().iter();
+        let largest = objects.max_by_key(|((kind, id), partitions)| {
+            let group = GroupId::first_of(*kind, *id);
+            let holder = self.holder(group).cloned();
+            (self.can_fail_over(group, holder.as_slice()), *partitions)
+        });
         largest.map(|(object, _)| object)
     }
 
@@ -414,13 +401,10 @@ impl Observer for EndedOutages {
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         for LeaseChange { old, new } in update.changes.iter() {
-            let new = new
-                .as_ref()
-                .filter(|lease| lease.accepted)
-                .map(|lease| lease.start);
-            if let Some(old) = old
-                .as_ref()
-                .filter(|lease| lease.accepted && Some(lease.start) != new)
+            if let Some(old) = old.as_ref().filter(|old| old.accepted)
+                && new
+                    .as_ref()
+                    .is_none_or(|new| !new.accepted || new.start != old.start)
             {
                 let expiration = old.expiration.time();
                 self.expirations
@@ -477,19 +461,14 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     let expiration = state.time.plus(scenario.timings.lease_interval);
     let holders = choose_holders(scenario, &assignments, &state.leases);
     let leases = holders.iter().filter_map(|(group, name)| {
-        let stored = state.leases.get(*group).map(|row| state.leases.lease(row));
         let holder = Incarnation {
             name: NodeName::clone(name),
             id: *ids.get(*name)?,
         };
         let age = Duration::from_millis(random.below(max_age.millis() + 1));
         let created = HybridTimestamp::from_time(now - age);
-        Some(Lease::new(
-            *group,
-            &holder,
-            stored.map_or(created, |row| row.start),
-            expiration,
-        ))
+        let start = state.leases.get(*group).map_or(created, |row| row.start());
+        Some(Lease::new(*group, &holder, start, expiration))
     });
     #[expect(clippy::expect_used, reason = "the groups are the keys of a map")]
     let leases =
