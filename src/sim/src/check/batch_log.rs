@@ -540,10 +540,7 @@ pub(super) fn compare<T: PartialEq + std::fmt::Display>(
     if actual == recorded {
         return Ok(());
     }
-    check_failed(
-        Invariant::ExactSizes,
-        None,
-        format!("the batch of revision {revision} has {field} = {actual}"),
-        format!("its size record says {recorded}"),
-    )
+    let first = format!("the batch of revision {revision} has {field} = {actual}");
+    let second = format!("its size record says {recorded}");
+    check_failed(Invariant::ExactSizes, None, first, second)
 }

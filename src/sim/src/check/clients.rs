@@ -298,12 +298,9 @@ impl ClientCheck {
                 && cluster.catalog().contains(group)
                 && !cluster.serving().is_unserved(group)
             {
-                return check_failed(
-                    Invariant::ServedInTime,
-                    Some(group),
-                    format!("a node has a valid lease of {group}"),
-                    "no node gives a guard",
-                );
+                let first = format!("a node has a valid lease of {group}");
+                let second = "no node gives a guard";
+                return check_failed(Invariant::ServedInTime, Some(group), first, second);
             }
         }
         Ok(())
@@ -452,22 +449,19 @@ impl ClientCheck {
             return Ok(());
         };
         let name = |index| cluster.name_of(Process::Node(index));
-        check_failed(
-            invariant,
-            Some(group),
-            format!(
-                "{} gave a guard with token {}, {when} {}",
-                name(old.node),
-                format_time(old.guard.token),
-                format_clock(time)
-            ),
-            format!(
-                "{} gave a guard with token {} at {}",
-                name(new.node),
-                format_time(guard.token),
-                format_clock(now)
-            ),
-        )
+        let first = format!(
+            "{} gave a guard with token {}, {when} {}",
+            name(old.node),
+            format_time(old.guard.token),
+            format_clock(time)
+        );
+        let second = format!(
+            "{} gave a guard with token {} at {}",
+            name(new.node),
+            format_time(guard.token),
+            format_clock(now)
+        );
+        check_failed(invariant, Some(group), first, second)
     }
 
     /// Checks that a node's estimate of cluster time has not jumped back since the node gave its
@@ -572,35 +566,29 @@ impl ClientCheck {
         });
         if !is_valid {
             let lease = row.map(|(batch, row)| batch.lease(row));
-            return check_failed(
-                Invariant::RightToServe,
-                Some(group),
-                format!(
-                    "{} has received {}",
-                    cluster.name_of(Process::Node(index)),
-                    describe_lease(lease.as_ref())
-                ),
-                format!(
-                    "it gave a guard with token {}, valid until {}",
-                    format_time(guard.token),
-                    format_clock(deadline)
-                ),
+            let first = format!(
+                "{} has received {}",
+                cluster.name_of(Process::Node(index)),
+                describe_lease(lease.as_ref())
             );
+            let second = format!(
+                "it gave a guard with token {}, valid until {}",
+                format_time(guard.token),
+                format_clock(deadline)
+            );
+            return check_failed(Invariant::RightToServe, Some(group), first, second);
         }
         if view.is_some_and(|view| view.stale_tokens.get(&group) == Some(&guard.token)) {
-            return check_failed(
-                Invariant::RightToServe,
-                Some(group),
-                format!(
-                    "the lease of {} had expired when the term changed",
-                    cluster.name_of(Process::Node(index))
-                ),
-                format!(
-                    "it gave a guard with its token {} again at {}",
-                    format_time(guard.token),
-                    format_clock(cluster.now())
-                ),
+            let first = format!(
+                "the lease of {} had expired when the term changed",
+                cluster.name_of(Process::Node(index))
             );
+            let second = format!(
+                "it gave a guard with its token {} again at {}",
+                format_time(guard.token),
+                format_clock(cluster.now())
+            );
+            return check_failed(Invariant::RightToServe, Some(group), first, second);
         }
         let replica = cluster.replica(index);
         replica.map_or(Ok(()), |(replica, physical)| {
@@ -630,16 +618,13 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
         if is_named != is_valid {
             let lease = row.map(|row| batch.lease(row));
             let answer = if is_named { "that holder" } else { "no holder" };
-            return check_failed(
-                Invariant::PrimaryKept,
-                Some(group),
-                format!(
-                    "the store has {}, and max-skew is {} ms",
-                    describe_lease(lease.as_ref()),
-                    skew.millis()
-                ),
-                format!("`primary` names {answer} for {}", format_time(at)),
+            let first = format!(
+                "the store has {}, and max-skew is {} ms",
+                describe_lease(lease.as_ref()),
+                skew.millis()
             );
+            let second = format!("`primary` names {answer} for {}", format_time(at));
+            return check_failed(Invariant::PrimaryKept, Some(group), first, second);
         }
     }
     Ok(())

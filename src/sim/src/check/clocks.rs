@@ -106,19 +106,16 @@ impl ClockCheck {
         if expiration.time() <= read_at + longest.lease_interval + longest.max_skew + MILLISECOND {
             return Ok(());
         }
-        check_failed(
-            Invariant::PhysicalTime,
-            None,
-            format!(
-                "{} read the leases when its clock showed {}",
-                Process::Driver(index),
-                format_clock(read_at)
-            ),
-            format!(
-                "it became active with a lease that lasts until {}",
-                format_time(expiration)
-            ),
-        )
+        let first = format!(
+            "{} read the leases when its clock showed {}",
+            Process::Driver(index),
+            format_clock(read_at)
+        );
+        let second = format!(
+            "it became active with a lease that lasts until {}",
+            format_time(expiration)
+        );
+        check_failed(Invariant::PhysicalTime, None, first, second)
     }
 
     /// Checks that no running node's estimate of cluster time is behind the clock of the driver
@@ -137,15 +134,12 @@ impl ClockCheck {
                 counts.count(Invariant::EstimateNotBehind);
                 if estimate + ROUNDING < now + offset {
                     let driver = Process::Driver(driver);
-                    return check_failed(
-                        Invariant::EstimateNotBehind,
-                        None,
-                        format!(
-                            "the clock of {driver} shows at least {}",
-                            format_clock(now + offset)
-                        ),
-                        format!("{} estimates {}", node.name, format_clock(estimate)),
+                    let first = format!(
+                        "the clock of {driver} shows at least {}",
+                        format_clock(now + offset)
                     );
+                    let second = format!("{} estimates {}", node.name, format_clock(estimate));
+                    return check_failed(Invariant::EstimateNotBehind, None, first, second);
                 }
             }
         }
@@ -182,12 +176,9 @@ pub(crate) fn check_physical_time(
             latest.max(attempt.map_or(driver.latest_reading, |attempt| attempt.latest_reading));
     }
     let fail = |group, action: String| {
-        check_failed(
-            Invariant::PhysicalTime,
-            group,
-            format!("no driver's clock had passed {}", format_clock(latest)),
-            format!("{} {action}", Process::Driver(call.driver)),
-        )
+        let first = format!("no driver's clock had passed {}", format_clock(latest));
+        let second = format!("{} {action}", Process::Driver(call.driver));
+        check_failed(Invariant::PhysicalTime, group, first, second)
     };
     counts.count(Invariant::PhysicalTime);
     // One millisecond more is allowed, because the logical counter of a hybrid timestamp can
@@ -206,12 +197,9 @@ pub(crate) fn check_physical_time(
         && write.time.time() > clock + longest.max_skew + MILLISECOND
     {
         let sender = Process::Driver(call.driver);
-        return check_failed(
-            Invariant::PhysicalTime,
-            None,
-            format!("the clock of {sender} showed {}", format_clock(clock)),
-            format!("it wrote a batch of {}", format_time(write.time)),
-        );
+        let first = format!("the clock of {sender} showed {}", format_clock(clock));
+        let second = format!("it wrote a batch of {}", format_time(write.time));
+        return check_failed(Invariant::PhysicalTime, None, first, second);
     }
     let old = write.delta_log.batch();
     let skew = cluster.first_scenario().timings.max_skew;

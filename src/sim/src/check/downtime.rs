@@ -214,12 +214,9 @@ impl DowntimeCheck {
                             .known_down_since
                             .is_some_and(|since| since < cluster.now()) =>
                 {
-                    return check_failed(
-                        Invariant::ReplicasKept,
-                        None,
-                        format!("{name} or its service is still down"),
-                        "it gets its replicas back",
-                    );
+                    let first = format!("{name} or its service is still down");
+                    let second = "it gets its replicas back";
+                    return check_failed(Invariant::ReplicasKept, None, first, second);
                 }
                 _ if stored > old.members().downtime(name)
                     && stored > downtime.at_most.ceil_millis() =>

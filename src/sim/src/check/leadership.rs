@@ -101,12 +101,9 @@ fn check_silence(cluster: &Cluster, driver: usize, heartbeat_at: ClusterTime) ->
     if cluster.now() + error >= heartbeat_at + scenario.takeover() {
         return Ok(());
     }
-    check_failed(
-        Invariant::HealthyDriverKept,
-        None,
-        format!("a heartbeat was stored at {}", format_clock(heartbeat_at)),
-        format!("{} took over", Process::Driver(driver)),
-    )
+    let first = format!("a heartbeat was stored at {}", format_clock(heartbeat_at));
+    let second = format!("{} took over", Process::Driver(driver));
+    check_failed(Invariant::HealthyDriverKept, None, first, second)
 }
 
 impl LeadershipCheck {
@@ -184,12 +181,8 @@ impl LeadershipCheck {
             }
             (_, Some(&(_, active))) if active != driver => {
                 let first = format!("{} had taken over", Process::Driver(active));
-                return check_failed(
-                    Invariant::NoLostUpdate,
-                    None,
-                    first,
-                    format!("{name} stored revision {revision}"),
-                );
+                let second = format!("{name} stored revision {revision}");
+                return check_failed(Invariant::NoLostUpdate, None, first, second);
             }
             (DriverRequest::Heartbeat(time), _) => self.heartbeat = self.heartbeat.max(Some(time)),
             (DriverRequest::Batch(time, takeover), _) => {
@@ -197,12 +190,8 @@ impl LeadershipCheck {
                 let scenario = cluster.first_scenario();
                 if time.time() > now + scenario.clock_bound() + longest_skew {
                     let first = format!("the true time is {}", format_clock(now));
-                    return check_failed(
-                        Invariant::RightTime,
-                        None,
-                        first,
-                        format!("{name} stored a batch of {}", format_time(time)),
-                    );
+                    let second = format!("{name} stored a batch of {}", format_time(time));
+                    return check_failed(Invariant::RightTime, None, first, second);
                 }
                 // A heartbeat promises that all batches before its timestamp are stored, so a new
                 // batch must not have an earlier timestamp. A delayed copy of an old request is
@@ -218,12 +207,8 @@ impl LeadershipCheck {
                         "a heartbeat said that all batches before {} were stored",
                         format_time(heartbeat)
                     );
-                    return check_failed(
-                        Invariant::PrimaryKept,
-                        None,
-                        first,
-                        format!("{name} stored a batch of {}", format_time(time)),
-                    );
+                    let second = format!("{name} stored a batch of {}", format_time(time));
+                    return check_failed(Invariant::PrimaryKept, None, first, second);
                 }
             }
         }

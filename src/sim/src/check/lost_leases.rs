@@ -252,18 +252,15 @@ impl LostLeaseCheck {
         {
             return Ok(());
         }
-        check_failed(
-            Invariant::LostLeasesAwaited,
-            None,
-            format!(
-                "the driver has waited for an earlier generation since {}",
-                format_clock(since)
-            ),
-            format!(
-                "the next driver would still wait for leases of {} ms",
-                earlier_lease.millis()
-            ),
-        )
+        let first = format!(
+            "the driver has waited for an earlier generation since {}",
+            format_clock(since)
+        );
+        let second = format!(
+            "the next driver would still wait for leases of {} ms",
+            earlier_lease.millis()
+        );
+        check_failed(Invariant::LostLeasesAwaited, None, first, second)
     }
 
     /// Records a takeover, a heartbeat or a batch that the store has committed. If a batch
@@ -376,19 +373,16 @@ impl LostLeaseCheck {
         } else {
             return Ok(());
         };
-        check_failed(
-            Invariant::EpochConfirmed,
-            None,
-            format!(
-                "a write of {} was last {event} at {}",
-                Process::Driver(index),
-                format_clock(moment.time)
-            ),
-            format!(
-                "that driver measures a gap from {}",
-                format_clock(moment.time + (claim - moment.local))
-            ),
-        )
+        let first = format!(
+            "a write of {} was last {event} at {}",
+            Process::Driver(index),
+            format_clock(moment.time)
+        );
+        let second = format!(
+            "that driver measures a gap from {}",
+            format_clock(moment.time + (claim - moment.local))
+        );
+        check_failed(Invariant::EpochConfirmed, None, first, second)
     }
 
     /// Checks that a node which has applied a batch takes none of the `early_leases`: those that a

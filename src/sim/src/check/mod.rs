@@ -453,12 +453,9 @@ impl Checker {
             ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
                 if !cluster.has_any(&[Action::CorruptPackets]) =>
             {
-                check_failed(
-                    Invariant::NoFailure,
-                    None,
-                    "no packet was damaged",
-                    format!("the connection of {node} has failed: {error}"),
-                )
+                let first = "no packet was damaged";
+                let second = format!("the connection of {node} has failed: {error}");
+                check_failed(Invariant::NoFailure, None, first, second)
             }
             ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
@@ -687,12 +684,9 @@ impl Observer for Checker {
         self.record(cluster, result);
         self.counts.count(Invariant::NothingLost);
         let result = if kept < self.acknowledged {
-            check_failed(
-                Invariant::NothingLost,
-                None,
-                format!("revision {} was acknowledged", self.acknowledged),
-                format!("after a crash the latest revision of the store is {kept}"),
-            )
+            let first = format!("revision {} was acknowledged", self.acknowledged);
+            let second = format!("after a crash the latest revision of the store is {kept}");
+            check_failed(Invariant::NothingLost, None, first, second)
         } else {
             self.store_model.on_store_crash(store, kept)
         };

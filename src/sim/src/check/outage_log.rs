@@ -625,12 +625,8 @@ impl OutageLogCheck {
             // Nothing is demanded for a partition whose table has been dropped since, or if a fault
             // may have destroyed the outage record.
             if cluster.catalog().contains(group) && !self.is_log_damaged {
-                return check_failed(
-                    Invariant::OutagesRecorded,
-                    Some(group),
-                    format!("no node has served {group} {period}"),
-                    what,
-                );
+                let first = format!("no node has served {group} {period}");
+                return check_failed(Invariant::OutagesRecorded, Some(group), first, what);
             }
         }
         Ok(())

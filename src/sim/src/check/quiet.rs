@@ -170,12 +170,8 @@ impl QuietCheck {
                 && log.ready_after(old).any(|ready| Some(ready) == node.id())
             {
                 let first = format!("{} crashed at {}", node.name, format_clock(*at));
-                return check_failed(
-                    Invariant::Quiet,
-                    Some(new.group),
-                    first,
-                    format!("the lease of {} moves to it", new.group),
-                );
+                let second = format!("the lease of {} moves to it", new.group);
+                return check_failed(Invariant::Quiet, Some(new.group), first, second);
             }
             let Some(since) = quiet_since else {
                 continue;
@@ -349,15 +345,12 @@ pub(crate) fn check_renewal(
     if left + ticks * timings.tick > timings.lease_interval / 2 {
         return Ok(());
     }
-    check_failed(
-        Invariant::RenewedInTime,
-        None,
-        format!(
-            "a renewal is due {} ms before the expiration",
-            (timings.lease_interval / 2).millis()
-        ),
-        format!("the driver sent it {} ms before", left.millis()),
-    )
+    let first = format!(
+        "a renewal is due {} ms before the expiration",
+        (timings.lease_interval / 2).millis()
+    );
+    let second = format!("the driver sent it {} ms before", left.millis());
+    check_failed(Invariant::RenewedInTime, None, first, second)
 }
 
 /// Checks that a draining or stopping node serves only partitions that no other node can take. The
@@ -382,12 +375,8 @@ fn check_drains(
                 "{name} is to hand its leases over, without faults since {}",
                 format_clock(since)
             );
-            return check_failed(
-                Invariant::DrainsEnd,
-                Some(group),
-                first,
-                format!("it still serves {group}, which another node could take"),
-            );
+            let second = format!("it still serves {group}, which another node could take");
+            return check_failed(Invariant::DrainsEnd, Some(group), first, second);
         }
     }
     Ok(())

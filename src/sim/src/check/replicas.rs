@@ -96,12 +96,9 @@ impl ReplicaCheck {
             let name = batch.dictionary().name(holder.name);
             let state = new.members().of(name);
             if !may_hold_leases(state) && may_hold_leases(old.members().of(name)) {
-                return check_failed(
-                    Invariant::ReplicasKept,
-                    None,
-                    format!("{name} has a stored lease"),
-                    format!("it is {}", state.name()),
-                );
+                let first = format!("{name} has a stored lease");
+                let second = format!("it is {}", state.name());
+                return check_failed(Invariant::ReplicasKept, None, first, second);
             }
         }
         Ok(())
@@ -140,32 +137,26 @@ impl ReplicaCheck {
                 .collect();
             let expected = zones.len().min(catalog.record().replicas as usize);
             if members.len() != expected || replicas.len() != expected {
-                return check_failed(
-                    Invariant::ReplicasKept,
-                    Some(group),
-                    format!("each partition must have {expected} replicas"),
-                    format!(
-                        "{group} has {}, on {} members",
-                        replicas.len(),
-                        members.len()
-                    ),
+                let first = format!("each partition must have {expected} replicas");
+                let second = format!(
+                    "{group} has {}, on {} members",
+                    replicas.len(),
+                    members.len()
                 );
+                return check_failed(Invariant::ReplicasKept, Some(group), first, second);
             }
             let used: BTreeSet<_> = replicas
                 .iter()
                 .map(|replica| zones.get(&replica.name))
                 .collect();
             if used.len() < available.min(replicas.len()) {
-                return check_failed(
-                    Invariant::ReplicasKept,
-                    Some(group),
-                    format!("the nodes are in {available} availability zones"),
-                    format!(
-                        "the {} replicas of {group} are in {}",
-                        replicas.len(),
-                        used.len()
-                    ),
+                let first = format!("the nodes are in {available} availability zones");
+                let second = format!(
+                    "the {} replicas of {group} are in {}",
+                    replicas.len(),
+                    used.len()
                 );
+                return check_failed(Invariant::ReplicasKept, Some(group), first, second);
             }
         }
         Ok(())
@@ -247,12 +238,9 @@ impl ReplicaCheck {
                 }
                 _ => continue,
             };
-            return check_failed(
-                Invariant::ReplicasKept,
-                None,
-                format!("there has been no fault since {}", format_clock(since)),
-                format!("{} {what}", node.name),
-            );
+            let first = format!("there has been no fault since {}", format_clock(since));
+            let second = format!("{} {what}", node.name);
+            return check_failed(Invariant::ReplicasKept, None, first, second);
         }
         Ok(())
     }

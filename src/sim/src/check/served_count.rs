@@ -112,15 +112,12 @@ impl ServedCountCheck {
         if now <= agreed_at + budgets.observation {
             return Ok(());
         }
-        check_failed(
-            Invariant::ServedCounted,
-            None,
-            format!(
-                "{served} partitions have been served since {}",
-                format_clock(self.changed_at)
-            ),
-            format!("{} reports {reported}", Process::Driver(fault_model.active)),
-        )
+        let first = format!(
+            "{served} partitions have been served since {}",
+            format_clock(self.changed_at)
+        );
+        let second = format!("{} reports {reported}", Process::Driver(fault_model.active));
+        check_failed(Invariant::ServedCounted, None, first, second)
     }
 }
 

@@ -85,12 +85,9 @@ pub(crate) fn check(
 /// has damaged anything. `report` must cover the whole run.
 fn check_damage(report: &SizeReport, damage: &SizeRecordDamage) -> CheckResult {
     if report.damaged.is_some() && !damage.is_possible {
-        return check_failed(
-            Invariant::ExactSizes,
-            None,
-            "no value was damaged",
-            "`sizes` reports damaged size records".to_owned(),
-        );
+        let first = "no value was damaged";
+        let second = "`sizes` reports damaged size records";
+        return check_failed(Invariant::ExactSizes, None, first, second);
     }
     // `damage.certain` has the times of the batches whose size records a fault has damaged. These
     // batches are missing from the report's sums, so the report must include their times in its
@@ -100,12 +97,9 @@ fn check_damage(report: &SizeReport, damage: &SizeRecordDamage) -> CheckResult {
             .damaged
             .is_some_and(|range| (range.from..range.to).contains(time))
         {
-            return check_failed(
-                Invariant::ExactSizes,
-                None,
-                format!("the size record of {} was damaged", format_clock(*time)),
-                "`sizes` does not say that its sums lack this batch".to_owned(),
-            );
+            let first = format!("the size record of {} was damaged", format_clock(*time));
+            let second = "`sizes` does not say that its sums lack this batch";
+            return check_failed(Invariant::ExactSizes, None, first, second);
         }
     }
     Ok(())
@@ -402,16 +396,13 @@ fn check_fields(
     let time = |batch: Option<&&LoggedBatch>| {
         format_clock(batch.map_or(ClusterTime::ZERO, |batch| batch.time))
     };
-    check_failed(
-        Invariant::ExactSizes,
-        None,
-        format!(
-            "the batches from {} to {} have {name} = {expected}",
-            time(batches.first()),
-            time(batches.last())
-        ),
-        format!("`sizes` shows {shown}"),
-    )
+    let first = format!(
+        "the batches from {} to {} have {name} = {expected}",
+        time(batches.first()),
+        time(batches.last())
+    );
+    let second = format!("`sizes` shows {shown}");
+    check_failed(Invariant::ExactSizes, None, first, second)
 }
 
 fn unreadable(error: impl std::fmt::Display) -> CheckFailure {

@@ -256,15 +256,12 @@ impl StoreModel {
         self.writes += 1;
         counts.count(Invariant::NoLostUpdate);
         if write.epoch.revision != self.epoch {
-            return check_failed(
-                Invariant::NoLostUpdate,
-                None,
-                format!("the current epoch was {}", self.epoch),
-                format!(
-                    "{name} stored revision {revision} in epoch {}",
-                    write.epoch.revision
-                ),
+            let first = format!("the current epoch was {}", self.epoch);
+            let second = format!(
+                "{name} stored revision {revision} in epoch {}",
+                write.epoch.revision
             );
+            return check_failed(Invariant::NoLostUpdate, None, first, second);
         }
         let delta_log = &write.delta_log;
         // A restore has left leases that the checker can't read, so it does not know the store's
@@ -284,19 +281,16 @@ impl StoreModel {
             || delta_log.delta_index() != deltas
             || previous != last
         {
-            return check_failed(
-                Invariant::NoLostUpdate,
-                None,
-                format!(
-                    "the store contained snapshot {snapshot} with {deltas} deltas, up to revision {last}"
-                ),
-                format!(
-                    "{name} stored revision {revision}, which derives from snapshot {} with {} \
-                     deltas, up to revision {previous}",
-                    delta_log.snapshot_revision(),
-                    delta_log.delta_index()
-                ),
+            let first = format!(
+                "the store contained snapshot {snapshot} with {deltas} deltas, up to revision {last}"
             );
+            let second = format!(
+                "{name} stored revision {revision}, which derives from snapshot {} with {} \
+                     deltas, up to revision {previous}",
+                delta_log.snapshot_revision(),
+                delta_log.delta_index()
+            );
+            return check_failed(Invariant::NoLostUpdate, None, first, second);
         }
         // After a fault has deleted or damaged keys, a new snapshot makes the leases readable
         // again, but a new delta does not. The conditions of a driver's write verify that the last
@@ -304,12 +298,9 @@ impl StoreModel {
         // only if that last delta is missing.
         self.may_lack_keys = self.may_lack_keys && write.record_kind == RecordKind::Delta;
         if self.may_lack_keys && deltas > 0 && store.get(&delta_key(deltas), None)?.is_none() {
-            return check_failed(
-                Invariant::NoLostUpdate,
-                None,
-                format!("delta {deltas} was gone"),
-                format!("{name} stored the next delta at revision {revision}"),
-            );
+            let first = format!("delta {deltas} was gone");
+            let second = format!("{name} stored the next delta at revision {revision}");
+            return check_failed(Invariant::NoLostUpdate, None, first, second);
         }
         self.may_lack_keys = self.may_lack_keys && if_intact(records::read(store, None))?.is_none();
         // A fault has deleted or damaged the snapshot or an earlier delta, and the driver has added
@@ -347,15 +338,12 @@ impl StoreModel {
         {
             return Ok(());
         }
-        check_failed(
-            Invariant::NoLostUpdate,
-            None,
-            format!(
-                "{} takes revision {revision} for its batch",
-                Process::Driver(driver)
-            ),
-            "that revision has other leases",
-        )
+        let first = format!(
+            "{} takes revision {revision} for its batch",
+            Process::Driver(driver)
+        );
+        let second = "that revision has other leases";
+        check_failed(Invariant::NoLostUpdate, None, first, second)
     }
 
     /// Reads the batch that the fault `concurrent-write` has just stored, to compare it with what
@@ -384,12 +372,9 @@ impl StoreModel {
             return Ok(());
         }
         if update.revision <= self.latest.revision {
-            return check_failed(
-                Invariant::NoLostUpdate,
-                None,
-                format!("the watch had delivered revision {}", self.latest.revision),
-                format!("revision {} followed", update.revision),
-            );
+            let first = format!("the watch had delivered revision {}", self.latest.revision);
+            let second = format!("revision {} followed", update.revision);
+            return check_failed(Invariant::NoLostUpdate, None, first, second);
         }
         let write = self.pending_write.take();
         let concurrent_write = self.concurrent_write.take();
@@ -519,15 +504,12 @@ impl StoreModel {
         }
         let stored = read_back(store, kept)?;
         if stored.revision != self.latest.revision {
-            return check_failed(
-                Invariant::NothingLost,
-                None,
-                format!("the batch of revision {} was synced", self.latest.revision),
-                format!(
-                    "after a crash the latest batch has revision {}",
-                    stored.revision
-                ),
+            let first = format!("the batch of revision {} was synced", self.latest.revision);
+            let second = format!(
+                "after a crash the latest batch has revision {}",
+                stored.revision
             );
+            return check_failed(Invariant::NothingLost, None, first, second);
         }
         compare(kept, &self.latest.batch, stored.delta_log.batch())
     }
@@ -572,12 +554,9 @@ impl StoreModel {
         let revision = update.revision;
         let name = cluster.name_of(Process::Node(index));
         if stored.revision != revision {
-            return check_failed(
-                Invariant::NodeViewMatchesStore,
-                None,
-                format!("no batch was stored at revision {revision}"),
-                format!("{name} received leases of this revision"),
-            );
+            let first = format!("no batch was stored at revision {revision}");
+            let second = format!("{name} received leases of this revision");
+            return check_failed(Invariant::NodeViewMatchesStore, None, first, second);
         }
         let is_large = stored.batch.len() > MAX_EXHAUSTIVE_LEASES;
         if is_large && !revision.is_multiple_of(REVISION_INTERVAL) {
@@ -593,15 +572,12 @@ impl StoreModel {
         let Some(group) = groups.find(|group| stored.get(group) != received.get(group)) else {
             return Ok(());
         };
-        check_failed(
-            Invariant::NodeViewMatchesStore,
-            Some(*group),
-            format!(
-                "revision {revision} contains {}",
-                describe_lease(stored.get(group))
-            ),
-            format!("{name} received {}", describe_lease(received.get(group))),
-        )
+        let first = format!(
+            "revision {revision} contains {}",
+            describe_lease(stored.get(group))
+        );
+        let second = format!("{name} received {}", describe_lease(received.get(group)));
+        check_failed(Invariant::NodeViewMatchesStore, Some(*group), first, second)
     }
 }
 
@@ -675,22 +651,16 @@ fn compare(revision: Revision, expected: &LeaseBatch, found: &LeaseBatch) -> Che
     let rows = expected.rows().iter().chain(found.rows());
     let mut groups = rows.map(|row| row.group());
     let Some(group) = groups.find(|group| lease(expected, *group) != lease(found, *group)) else {
-        return check_failed(
-            Invariant::EncodingRoundTrip,
-            None,
-            format!("revision {revision} was written"),
-            "its batch differs from the expected one, though no lease does",
-        );
+        let first = format!("revision {revision} was written");
+        let second = "its batch differs from the expected one, though no lease does";
+        return check_failed(Invariant::EncodingRoundTrip, None, first, second);
     };
     let expected = lease(expected, group);
     let found = lease(found, group);
-    check_failed(
-        Invariant::EncodingRoundTrip,
-        Some(group),
-        format!(
-            "revision {revision} should contain {}",
-            describe_lease(expected.as_ref())
-        ),
-        format!("it contains {}", describe_lease(found.as_ref())),
-    )
+    let first = format!(
+        "revision {revision} should contain {}",
+        describe_lease(expected.as_ref())
+    );
+    let second = format!("it contains {}", describe_lease(found.as_ref()));
+    check_failed(Invariant::EncodingRoundTrip, Some(group), first, second)
 }

@@ -97,17 +97,14 @@ pub(crate) fn check_common_expiration(
     {
         return Ok(());
     }
-    check_failed(
-        Invariant::LegalProlongation,
-        None,
-        format!("all leases expired at {}", format_time(old)),
-        format!(
-            "{} renewed them to {} at {} on its clock",
-            Process::Driver(*driver),
-            format_time(new),
-            format_time(write.time)
-        ),
-    )
+    let first = format!("all leases expired at {}", format_time(old));
+    let second = format!(
+        "{} renewed them to {} at {} on its clock",
+        Process::Driver(*driver),
+        format_time(new),
+        format_time(write.time)
+    );
+    check_failed(Invariant::LegalProlongation, None, first, second)
 }
 
 /// The lease of one partition in two successive batches, with everything that is needed to judge

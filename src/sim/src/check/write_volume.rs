@@ -65,12 +65,9 @@ impl WriteVolumeCheck {
         if self.early_batches <= MAX_IN_A_ROW {
             return Ok(());
         }
-        check_failed(
-            Invariant::Quiet,
-            None,
-            "no lease has changed and no renewal was due",
-            format!("the driver has written {} batches", self.early_batches),
-        )
+        let first = "no lease has changed and no renewal was due";
+        let second = format!("the driver has written {} batches", self.early_batches);
+        check_failed(Invariant::Quiet, None, first, second)
     }
 
     /// Fails if a key is overwritten with the same value too many times in a row.
@@ -92,12 +89,9 @@ impl WriteVolumeCheck {
                 _ => 0,
             };
             if repeats > MAX_IN_A_ROW {
-                return check_failed(
-                    Invariant::Quiet,
-                    None,
-                    format!("the value of {} has not changed", entry.key.escape_ascii()),
-                    format!("it was written again {repeats} times"),
-                );
+                let first = format!("the value of {} has not changed", entry.key.escape_ascii());
+                let second = format!("it was written again {repeats} times");
+                return check_failed(Invariant::Quiet, None, first, second);
             }
             let value = entry.value.clone();
             self.values
