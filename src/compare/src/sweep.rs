@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, as_millis};
+use leasehold_text::duration::short_duration;
 use leasehold_text::numbers::{count, counted};
-use leasehold_text::time::short_duration;
 use serde::Serialize;
 
 /// One value from the list that a flag of `compare` has. The command measures one batch for each

@@ -1,6 +1,7 @@
 //! [`TableRow`]: the table of bytes, times and ratios that all comparisons print.
 
-use leasehold_text::numbers::{count, rounded_time, size_ratio, time_ratio};
+use leasehold_text::duration::rounded_time;
+use leasehold_text::numbers::{count, size_ratio, time_ratio};
 use leasehold_text::table::{table, widest_that_fits};
 
 use crate::timing::{Measurement, Timing};

@@ -23,7 +23,7 @@ use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_text::time::short_duration;
+use leasehold_text::duration::short_duration;
 use tracing::warn;
 
 use crate::DaemonError;

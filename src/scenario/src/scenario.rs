@@ -10,7 +10,7 @@ use std::time::Duration;
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName, shorten};
 use leasehold_format::model::time::SignedDuration;
-use leasehold_metadata::catalog::duration::{MAX_DURATION, duration_text, optional_text};
+use leasehold_metadata::catalog::duration::{MAX_DURATION, optional_text};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::node_names::UnknownNode;
 use leasehold_metadata::catalog::rules::{Model, Rules};
@@ -20,6 +20,7 @@ use leasehold_metadata::catalog::tables::Objects;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::config::{ClusterConfig, ClusterShape, Exchange, Settings, Surroundings};
 use leasehold_metadata::settings;
+use leasehold_text::duration::duration_text;
 
 use crate::error::ScenarioError;
 use crate::expectation::Expectation;

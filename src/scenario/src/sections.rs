@@ -7,10 +7,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
-use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
+use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::plain_message;
 use leasehold_metadata::catalog::setting::to_lowercase;
 use leasehold_metadata::settings;
+use leasehold_text::duration::duration_text;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use serde::de::{DeserializeOwned, Error as _};

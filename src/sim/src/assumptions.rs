@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM, SignedDuration};
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
 use leasehold_scenario::{Action, Operation};
+use leasehold_text::duration::duration_text;
 
 use crate::check::Budgets;
 use crate::cluster::Cluster;

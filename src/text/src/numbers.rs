@@ -1,4 +1,4 @@
-//! Formats counts, decimal numbers, ratios, sizes and measured times, so that all reports round and
+//! Formats counts, decimal numbers, percentages, ratios and sizes, so that all reports round and
 //! word them in the same way.
 
 /// Two figures count as equal if the larger one is less than this multiple of the smaller one.
@@ -32,6 +32,37 @@ pub fn decimal(number: f64, digits: usize) -> String {
         },
         None => text.parse().map_or(text, count),
     }
+}
+
+/// A percentage with one decimal: `2.5 %`. A small one gets more, so that it does not look like 0,
+/// and one from 100 has none.
+pub fn percent(value: f64) -> String {
+    let digits = match value.abs() {
+        0.0 | 99.95.. => 0,
+        0.095.. => 1,
+        0.0095.. => 2,
+        0.000_95.. => 3,
+        _ => return "<0.001 %".to_owned(),
+    };
+    format!("{} %", decimal(value, digits))
+}
+
+/// The share of `part` in `total`, as a [`percent`]age. It is 0 if the total is 0.
+pub fn share(part: u64, total: u64) -> String {
+    percent(100.0 * part as f64 / total.max(1) as f64)
+}
+
+/// The change from `old` to `new` as a [`percent`]age with its sign: `+2.5 %`. A dash if only `old`
+/// is 0.
+pub fn growth(old: f64, new: f64) -> String {
+    if old == new {
+        return percent(0.0);
+    }
+    if old <= 0.0 {
+        return "-".to_owned();
+    }
+    let sign = if new > old { '+' } else { '-' };
+    format!("{sign}{}", percent(100.0 * (new - old).abs() / old))
 }
 
 /// A ratio with two or three significant digits: `0.85×`, `4.5×`, `29×`, `42,500×`. A dash if it is
@@ -102,24 +133,10 @@ pub fn bytes(mut number: f64) -> String {
     format!("{number:.2} PB")
 }
 
-/// Formats seconds with two or three digits and a unit, in at most six columns: `160 µs`, `1.5 ms`.
-pub fn rounded_time(seconds: f64) -> String {
-    let (number, unit) = if seconds < 999.5e-9 {
-        (seconds * 1e9, "ns")
-    } else if seconds < 999.5e-6 {
-        (seconds * 1e6, "µs")
-    } else if seconds < 999.5e-3 {
-        (seconds * 1e3, "ms")
-    } else {
-        (seconds, "s")
-    };
-    let digits = if number < 9.95 { 1 } else { 0 };
-    format!("{} {unit}", decimal(number, digits))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::duration::rounded_time;
 
     #[test]
     fn numbers_have_thousands_separators_and_plurals() {
@@ -175,5 +192,21 @@ mod tests {
         assert_eq!(counted(0, "table"), "0 tables");
         assert_eq!(counted(1, "batch"), "1 batch");
         assert_eq!(counted(1_000_040, "batch"), "1,000,040 batches");
+    }
+
+    #[test]
+    fn growth_is_never_rounded_to_nothing() {
+        for (new, text) in [
+            (1e6, "0 %"),
+            (1_025_000.0, "+2.5 %"),
+            (896_000.0, "-10.4 %"),
+            (1_000_500.0, "+0.05 %"),
+            (1_000_040.0, "+0.004 %"),
+            (1_000_001.0, "+<0.001 %"),
+            (13e6, "+1,200 %"),
+        ] {
+            assert_eq!(growth(1e6, new), text);
+        }
+        assert_eq!(growth(0.0, 1.0), "-");
     }
 }

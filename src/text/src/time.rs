@@ -1,4 +1,4 @@
-//! Formats durations and points in time. All printed times are in UTC.
+//! Formats points in time. All printed times are in UTC.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -6,29 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::time::ClusterTime;
 
-/// A duration in its two largest units: `7d 1h`, `4h 35m`, `2m 5s`. Below a minute it has one unit:
-/// `32.1s`, `850ms`.
-pub fn short_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    if (1..60).contains(&seconds) {
-        return format!("{}s", duration.as_millis() as f64 / 1e3);
-    }
-    let units = [
-        ("d", seconds / 86_400),
-        ("h", seconds / 3_600 % 24),
-        ("m", seconds / 60 % 60),
-        ("s", seconds % 60),
-        ("ms", duration.subsec_millis().into()),
-    ];
-    let first = units.iter().position(|(_, value)| *value > 0);
-    let first = first.unwrap_or(units.len() - 1);
-    let parts = units.iter().enumerate().skip(first).take(2);
-    let parts = parts.filter(|(index, (_, value))| *index == first || *value > 0);
-    let parts: Vec<_> = parts
-        .map(|(_, (unit, value))| format!("{value}{unit}"))
-        .collect();
-    parts.join(" ")
-}
+use crate::duration::short_duration;
 
 /// A time as UTC: `2026-03-20 09:46:40.123`.
 pub fn utc(time: ClusterTime) -> String {
@@ -73,22 +51,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_duration_has_at_most_two_units() {
-        for (milliseconds, text) in [
-            (0, "0ms"),
-            (850, "850ms"),
-            (32_000, "32s"),
-            (32_100, "32.1s"),
-            (3_600_000, "1h"),
-            (16_557_000, "4h 35m"),
-            (86_400_000, "1d"),
-            (17_377_200_000, "201d 3h"),
-        ] {
-            assert_eq!(short_duration(Duration::from_millis(milliseconds)), text);
-        }
-    }
-
-    #[test]
     fn utc_formats_extreme_values() {
         assert_eq!(
             utc(ClusterTime::from_millis(1_774_000_000_123)),
@@ -108,7 +70,7 @@ mod tests {
     #[test]
     fn times_are_relative_to_the_given_clock() {
         for (time, text) in [
-            (1_000_000, "0ms ago"),
+            (1_000_000, "0s ago"),
             (1_000_850, "in 850ms"),
             (1_003_850, "in 3s"),
             (274_100, "12m 5s ago"),

@@ -12,10 +12,11 @@ use leasehold_input::json_lines;
 use leasehold_input::lease_file::LeaseFile;
 use leasehold_input::listing::{ColumnNames, Listing};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
+use leasehold_text::duration::short_duration;
 
 use crate::args::input_file::refuse_delta_or_backup;
 use crate::args::usage::describe_source;
-use crate::output::{CommandError, Context, counted, short_duration, warn};
+use crate::output::{CommandError, Context, counted, warn};
 
 /// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
 /// much older.

@@ -12,8 +12,9 @@ use leasehold_format::model::time::{DurationExt, MILLISECOND, SignedDuration};
 use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::check::Budgets;
 use leasehold_sim::first_renewal;
+use leasehold_text::duration::short_duration;
 
-use crate::output::{CommandError, short_duration, warn};
+use crate::output::{CommandError, warn};
 
 /// The advice for an operation that would happen after the end of the run.
 pub(crate) const EARLIER_OR_LONGER: &str = "give an earlier `at` or a longer --for";

@@ -10,8 +10,9 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::NodeName;
-use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
+use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS};
+use leasehold_text::duration::duration_text;
 
 use crate::args::input_file::read_line;
 use crate::output::{CommandError, Context, wrapped_text};

@@ -16,11 +16,12 @@ use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages;
+use leasehold_text::duration::rounded_duration;
 
 use crate::args::range::TimeRangeArgs;
 use crate::args::source::{Source, SourceArgs, read_error};
 use crate::commands::leases::has_lease;
-use crate::output::outage_table::{duration, marked_duration, outage_table};
+use crate::output::outage_table::{marked_duration, outage_table};
 use crate::output::{
     self, CommandError, count, counted, more_in_json, utc, utc_seconds, wrapped_list, wrapped_text,
 };
@@ -164,7 +165,7 @@ fn summarize(outages: &[Outage], now: ClusterTime) -> String {
         "{} lasted {}{} in total.\nUse `--explain {}` to see the longest, which lasted {}.\n",
         counted(outages.len() as u64, "outage"),
         if is_exact { "" } else { "at least " },
-        duration(total_duration(outages, now)),
+        rounded_duration(total_duration(outages, now)),
         longest.number,
         marked_duration(longest, now),
     );
@@ -184,7 +185,7 @@ fn summarize(outages: &[Outage], now: ClusterTime) -> String {
 
 fn explain(details: &OutageDetails, now: ClusterTime) -> String {
     let outage = &details.outage;
-    let length = duration(outage.duration(now));
+    let length = rounded_duration(outage.duration(now));
     let mut text = format!(
         "outage {}: {}, {}\n{} UTC, {}\n\n{}\n\n",
         outage.number,

@@ -23,7 +23,7 @@ use leasehold_exchange::stats::PacketStats;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::time::DurationExt;
 use leasehold_replay::{Event, HolderPage, Options, Peer, ReplayError, Routes, Transfer};
-use leasehold_text::duration;
+use leasehold_text::duration::{self, short_duration};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -33,7 +33,7 @@ use crate::args::{ProtocolArgs, name_parser};
 use crate::output::live::progress_bar;
 use crate::output::{
     CommandError, Context, StatusLineGuard, Table, bytes, clear_status_line, count, counted,
-    decimal, print, print_json, print_message, short_duration, warn,
+    decimal, print, print_json, print_message, warn,
 };
 use crate::signals::Signals;
 

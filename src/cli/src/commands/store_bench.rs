@@ -13,14 +13,14 @@ use leasehold_daemon::store_bench::{self, BenchError, Cost, Target, WriteLatency
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
-use leasehold_text::duration;
+use leasehold_text::duration::{self, short_duration};
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 use serde::Serialize;
 
 use crate::args::store::BenchTarget;
 use crate::output::{
     CommandError, StatusLineGuard, Table, count, counted, decimal, live, paragraph, print,
-    print_json, print_message, short_duration, warn,
+    print_json, print_message, warn,
 };
 use crate::signals::{EndSignal, Signals};
 

@@ -8,9 +8,11 @@ use leasehold_format::codec::record::header_size;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::records::sizes::{ByFormat, FormatFigures};
 use leasehold_metadata::reports::summary::SizeSummary;
+use leasehold_text::duration::{rounded_micros, short_duration};
+use leasehold_text::numbers::share;
 
 use crate::output::marks::{UNKNOWN, estimate_mark};
-use crate::output::{Table, bytes, rounded_micros, short_duration};
+use crate::output::{Table, bytes};
 
 /// A row of the table. Each size of a batch includes the header that the store adds.
 #[derive(Default)]
@@ -140,14 +142,10 @@ impl FormatTable<'_> {
     /// Says what deltas save with the bookkeeping, which they don't shrink.
     pub(crate) fn describe_deltas(&self) -> String {
         let summary = self.summary;
-        let percent = |part: f64, total: f64| (100.0 * part / total.max(1.0)).round();
         if self.stores_deltas() {
-            let percent = percent(
-                summary.bookkeeping_bytes as f64,
-                summary.stored_bytes as f64,
-            );
+            let share = share(summary.bookkeeping_bytes, summary.stored_bytes);
             return format!(
-                "Bookkeeping is {percent} % of the stored bytes, and no format reduces it."
+                "Bookkeeping is {share} of the stored bytes, and no format reduces it."
             );
         }
         let mut formats = summary.formats.iter();
@@ -166,10 +164,10 @@ impl FormatTable<'_> {
         let (leases, bookkeeping) =
             per_day.unwrap_or((total as f64, summary.bookkeeping_bytes as f64));
         format!(
-            "With deltas, {format} would store {}{}, {} % of it bookkeeping.",
+            "With deltas, {format} would store {}{}, {} of it bookkeeping.",
             cell(Some(leases + bookkeeping), true),
             if per_day.is_some() { " a day" } else { "" },
-            percent(bookkeeping, leases + bookkeeping)
+            share(bookkeeping as u64, (leases + bookkeeping) as u64)
         )
     }
 
@@ -182,7 +180,7 @@ impl FormatTable<'_> {
                 (false, true) => ", with deltas",
                 (false, false) => ", with whole batches",
             };
-            let period = rounded_duration(period);
+            let period = round_period(period);
             sentences.push(format!(
                 "Per day is the mean of the {period} that the cluster ran{layout}."
             ));
@@ -205,7 +203,7 @@ fn cell(size: Option<f64>, is_estimate: bool) -> String {
 
 /// Formats a rounded duration. The first and the last batch of an hour are slightly less than an
 /// hour apart, but should be shown as `1h`.
-fn rounded_duration(time: Duration) -> String {
+fn round_period(time: Duration) -> String {
     let millis = time.millis();
     let unit = match millis {
         ..1_000 => 1,

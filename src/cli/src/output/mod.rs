@@ -23,20 +23,16 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
-use leasehold_format::model::time::DurationExt;
 use leasehold_format::quoting;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 use leasehold_text::message::{self, limit_to_one_entry};
-pub(crate) use leasehold_text::numbers::{
-    against_naive, bytes, count, counted, decimal, factor, rounded_time,
-};
+pub(crate) use leasehold_text::numbers::{against_naive, bytes, count, counted, decimal, factor};
 pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
-pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
+pub(crate) use leasehold_text::time::{relative_time, utc, utc_seconds};
 pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_message, wrapped_text};
 use serde::Serialize;
 
@@ -421,21 +417,6 @@ pub(crate) fn misread_warning(batches: &str) -> String {
     wrapped_text(&format!(
         "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"
     ))
-}
-
-/// Formats a duration as µs, ms or s.
-pub(crate) fn precise_duration(time: Duration) -> String {
-    let micros = time.micros();
-    match micros {
-        0..1_000 => format!("{micros} µs"),
-        1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),
-        _ => format!("{} s", decimal(micros as f64 / 1e6, 3)),
-    }
-}
-
-/// Formats a time in microseconds like [`rounded_time`], which takes seconds.
-pub(crate) fn rounded_micros(micros: f64) -> String {
-    rounded_time(micros / 1e6)
 }
 
 /// Describes the number of renewals among batches: `1 of them a renewal`.

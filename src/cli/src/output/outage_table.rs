@@ -1,24 +1,13 @@
 //! The table of outages that `outages` and `check` print.
 
-use std::time::Duration;
-
-use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::Outage;
+use leasehold_text::duration::rounded_duration;
 
-use crate::output::{Table, count, short_duration};
+use crate::output::{Table, count};
 
 /// The widest that the column of node names can be if the table is to fit into 80 columns.
 const MAX_NODES_WIDTH: usize = 12;
-
-/// Formats a duration: `45 ms`, `6.1 s`, `2m 7s`.
-pub(crate) fn duration(time: Duration) -> String {
-    let millis = time.millis();
-    match millis {
-        0..100 => format!("{millis} ms"),
-        100..60_000 => format!("{:.1} s", millis as f64 / 1e3),
-        _ => short_duration(Duration::from_secs(time.as_secs())),
-    }
-}
 
 /// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been
 /// longer.
@@ -28,7 +17,7 @@ pub(crate) fn marked_duration(outage: &Outage, now: ClusterTime) -> String {
         (_, true) => "≥",
         _ => "",
     };
-    format!("{mark}{}", duration(outage.duration(now)))
+    format!("{mark}{}", rounded_duration(outage.duration(now)))
 }
 
 /// A table with one line for each outage, followed by a legend of its marks. `begin` has the title

@@ -4,7 +4,7 @@
 //! because other load only ever adds time. Its change is real only if it exceeds the *noise*.
 
 use leasehold_metadata::reports::gate::Threshold;
-use leasehold_text::numbers::decimal;
+use leasehold_text::numbers::{growth, percent};
 use serde::Serialize;
 
 use crate::baseline::entry::Figures;
@@ -191,29 +191,17 @@ impl Difference {
 
     /// The change in percent, with its sign.
     pub fn change_text(&self) -> String {
-        let change = self.value - self.baseline;
-        let sign = if change < 0.0 { '-' } else { '+' };
-        match self.percent(change.abs()) {
-            None => "-".to_owned(),
-            Some(0.0) => "0 %".to_owned(),
-            Some(percent @ ..0.1) if self.figure == Figure::Size => format!("{sign}{percent:.3} %"),
-            Some(percent) => format!("{sign}{}", percent_text(percent)),
-        }
+        growth(self.baseline, self.value)
     }
 
     /// The noise in percent. It is empty for a size, and `?` for times that can't be compared.
     pub fn noise_text(&self) -> String {
         match self.percent(self.noise) {
             _ if self.obstacle.is_some() => "?".to_owned(),
-            Some(percent) if self.figure != Figure::Size => percent_text(percent),
+            Some(noise) if self.figure != Figure::Size => percent(noise),
             _ => String::new(),
         }
     }
-}
-
-/// Formats a percentage, with one decimal if it is below 10.
-pub fn percent_text(percent: f64) -> String {
-    format!("{} %", decimal(percent, usize::from(percent < 9.95)))
 }
 
 fn may_have_grown(baseline: f64, time: f64) -> bool {

@@ -9,12 +9,12 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL};
 use leasehold_format::model::topology::Assignments;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_metadata::catalog::rules::Model;
 use leasehold_metadata::config::stored::to_stored;
 use leasehold_metadata::config::{ClusterConfig, Origin};
+use leasehold_text::duration::duration_text;
 use serde_json::Value;
 
 use crate::ignite::configuration::LeaseSettings;

@@ -4,10 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_format::model::time::as_millis;
+use leasehold_text::duration::duration_text;
 use leasehold_text::numbers::counted;
 use serde::{Deserialize, Serialize};
-
-use crate::catalog::duration::duration_text;
 
 /// The age of the oldest leases without a start, unless the user chooses one. A running cluster is
 /// rarely younger, and younger leases would take fewer bytes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::shorten;
 use leasehold_format::model::time::DurationExt;
-use leasehold_text::duration::{self, InvalidDuration};
+use leasehold_text::duration::{self, InvalidDuration, duration_text};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 
@@ -45,25 +45,6 @@ pub(crate) fn parse_micros(text: &str) -> Result<Duration, SettingError> {
             "`{text}` is longer than {}",
             duration_text(MAX_DURATION)
         ))),
-    }
-}
-
-/// The exact duration as one word, in the largest unit that divides it.
-pub fn duration_text(time: Duration) -> String {
-    const SECOND: u128 = 1_000_000_000;
-    let units = [
-        ("d", 86_400 * SECOND),
-        ("h", 3_600 * SECOND),
-        ("m", 60 * SECOND),
-        ("s", SECOND),
-        ("ms", 1_000_000),
-        ("us", 1_000),
-    ];
-    let nanos = time.as_nanos();
-    match units.iter().find(|(_, size)| nanos.is_multiple_of(*size)) {
-        _ if nanos == 0 => "0s".to_owned(),
-        Some((unit, size)) => format!("{}{unit}", nanos / size),
-        None => format!("{nanos}ns"),
     }
 }
 

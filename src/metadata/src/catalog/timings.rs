@@ -8,10 +8,10 @@ use leasehold_format::model::time::{
     DEFAULT_MAX_SKEW, DurationExt, MAX_DRIFT_PPM, MAX_LEASE_INTERVAL, MILLISECOND,
     MIN_LEASE_INTERVAL, SHORT_LEASE, SignedDuration, as_millis, scaled,
 };
+use leasehold_text::duration::duration_text as text;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::catalog::duration::duration_text as text;
 use crate::settings;
 
 /// The highest maximum skew that works with the longest lease interval and the default tick.

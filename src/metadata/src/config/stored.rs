@@ -1,8 +1,8 @@
 //! The settings of a stored cluster: what is stored, and how a start continues with it.
 
+use leasehold_text::duration::duration_text;
 use serde_json::json;
 
-use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::members::MemberState;
 use crate::catalog::record::{ClusterKind, ClusterRecord};

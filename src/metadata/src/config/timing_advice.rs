@@ -6,9 +6,9 @@ use std::time::Duration;
 use leasehold_format::model::time::{
     DEFAULT_MAX_SKEW, DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, MIN_LEASE_INTERVAL, SHORT_LEASE,
 };
+use leasehold_text::duration::duration_text;
 use serde_json::json;
 
-use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::setting::{Key, check_ranges};
 use crate::catalog::timings::Timings;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;
+use leasehold_text::duration::duration_text;
 
-use crate::catalog::duration::duration_text;
 use crate::catalog::rules::Model;
 use crate::outages::evidence::{DriverActivity, Evidence};
 use crate::outages::lapses::Lapse;

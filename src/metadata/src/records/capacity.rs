@@ -8,11 +8,11 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metastorage::store::{MAX_VALUE_BYTES, Metastorage};
+use leasehold_text::duration::duration_text;
 use leasehold_text::numbers::count;
 use thiserror::Error;
 
 use crate::catalog::Catalog;
-use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
 use crate::catalog::storage_policy::StorageFormat;

@@ -9,9 +9,10 @@ use std::io::{self, Write};
 
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::{ClusterTime, as_millis};
+use leasehold_text::csv::write_csv;
 use leasehold_text::time::rfc3339;
-use serde::Deserialize;
 use serde::de::Error;
+use serde::{Deserialize, Serialize};
 
 use crate::records::SizeRecord;
 use crate::records::sizes::ComparedFormats;
@@ -27,7 +28,7 @@ const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,c
 const DELTA_COLUMNS: &str =
     "naive_bytes_with_deltas,compact_bytes_with_deltas,columnar_bytes_with_deltas";
 
-/// The line that names the columns of [`write_csv`].
+/// The line that names the columns of [`write_rows_csv`].
 pub fn csv_header() -> String {
     format!(
         "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes,record_bytes,{FORMAT_COLUMNS},{DELTA_COLUMNS}\n"
@@ -35,119 +36,86 @@ pub fn csv_header() -> String {
 }
 
 /// Writes one line of CSV for each size record.
-pub fn write_csv(out: &mut dyn Write, size_records: &[SizeRecord]) -> io::Result<()> {
-    let mut text = Vec::new();
-    for size_record in size_records {
-        write!(
-            text,
-            "{},{},{},{},{},{},{},{},{}",
-            size_record.revision,
-            rfc3339(size_record.time),
-            size_record.cause,
-            size_record.leases,
-            size_record.changed,
-            size_record.format,
-            size_record.stored_bytes,
-            size_record.naive_bytes,
-            size_record.record_bytes
-        )?;
-        write_format_columns(&mut text, size_record.formats)?;
-        writeln!(text, ",{}", delta_cells(size_record.formats))?;
-    }
-    out.write_all(&text)
+pub fn write_rows_csv(out: &mut dyn Write, size_records: &[SizeRecord]) -> io::Result<()> {
+    let rows = size_records.iter().map(|row| {
+        let time = rfc3339(row.time).to_string();
+        (
+            (row.revision, time, &row.cause, row.leases, row.changed),
+            (&row.format, row.stored_bytes, row.naive_bytes),
+            row.record_bytes,
+            format_cells(row.formats),
+            delta_cells(row.formats),
+        )
+    });
+    write_csv(out, "", rows)
 }
 
 /// Writes the names of the columns, and one line of CSV for each bucket.
 pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Result<()> {
-    let mut text = Vec::new();
-    writeln!(
-        text,
+    let header = format!(
         "from,to,batches,leases,stored_bytes,naive_bytes,largest_bytes,bookkeeping_bytes,{FORMAT_COLUMNS},\
          largest_time,largest_revision,median_commit_us,median_commit_is_estimate,slowest_commit_us,slowest_commit_is_lower_bound,{DELTA_COLUMNS}"
-    )?;
-    for bucket in buckets {
-        write!(
-            text,
-            "{},{},{},{},{},{},{},{}",
-            rfc3339(bucket.from),
-            rfc3339(bucket.to),
-            bucket.batches,
-            bucket.leases,
-            bucket.stored_bytes,
-            bucket.naive_bytes,
-            bucket.largest_bytes,
-            bucket.bookkeeping_bytes
-        )?;
-        write_format_columns(&mut text, bucket.formats)?;
+    );
+    let rows = buckets.iter().map(|bucket| {
         let (largest, commits) = (bucket.largest.as_ref(), bucket.commits);
         let median = commits.filter(|commits| commits.median_us.is_some());
         let slowest = commits.filter(|commits| commits.slowest_us.is_some());
-        let cells = [
-            cell(largest.map(|batch| rfc3339(batch.time))),
-            cell(largest.and_then(|batch| batch.revision)),
-            cell(median.and_then(|commits| commits.median_us)),
-            cell(median.map(|commits| commits.median_is_estimate)),
-            cell(slowest.and_then(|commits| commits.slowest_us)),
-            cell(slowest.map(|commits| commits.slowest_is_lower_bound)),
+        (
+            [bucket.from, bucket.to].map(|time| rfc3339(time).to_string()),
+            (bucket.batches, bucket.leases),
+            (bucket.stored_bytes, bucket.naive_bytes),
+            (bucket.largest_bytes, bucket.bookkeeping_bytes),
+            format_cells(bucket.formats),
+            largest.map(|batch| rfc3339(batch.time).to_string()),
+            largest.and_then(|batch| batch.revision),
+            median.and_then(|commits| commits.median_us.map(number)),
+            median.map(|commits| commits.median_is_estimate),
+            slowest.and_then(|commits| commits.slowest_us.map(number)),
+            slowest.map(|commits| commits.slowest_is_lower_bound),
             delta_cells(bucket.formats),
-        ];
-        writeln!(text, ",{}", cells.join(","))?;
-    }
-    out.write_all(&text)
+        )
+    });
+    write_csv(out, &header, rows)
 }
 
 /// Writes the names of the columns, and one line of CSV for each of the largest batches.
 pub fn write_largest_csv(out: &mut dyn Write, batches: &[ExplainedBatch]) -> io::Result<()> {
-    let mut csv = csv::Writer::from_writer(Vec::new());
-    csv.write_record([
-        "time",
-        "revision",
-        "record_bytes",
-        "stored_bytes",
-        "leases",
-        "outage",
-        "explanation",
-    ])?;
-    for batch in batches {
-        csv.write_record([
-            &rfc3339(batch.time).to_string(),
-            &cell(batch.revision),
-            &batch.record_bytes.to_string(),
-            &cell(batch.stored_bytes),
-            &cell(batch.leases),
-            &cell(batch.outage),
+    let header = "time,revision,record_bytes,stored_bytes,leases,outage,explanation";
+    let rows = batches.iter().map(|batch| {
+        (
+            rfc3339(batch.time).to_string(),
+            batch.revision,
+            batch.record_bytes,
+            batch.stored_bytes,
+            batch.leases,
+            batch.outage,
             &batch.explanation,
-        ])?;
-    }
-    out.write_all(&csv.into_inner().map_err(csv::IntoInnerError::into_error)?)
+        )
+    });
+    write_csv(out, header, rows)
 }
 
-/// A cell of CSV, which is empty if the value is unknown.
-fn cell(value: Option<impl ToString>) -> String {
-    value.map_or(String::new(), |value| value.to_string())
+/// A measured time, without the `.0` that the crate `csv` would add to a whole number.
+fn number(micros: f64) -> String {
+    micros.to_string()
 }
 
 /// The cells of the [`DELTA_COLUMNS`].
-fn delta_cells(formats: ComparedFormats) -> String {
-    let cells = Format::COMPARED.map(|format| cell(formats[format].bytes_with_deltas));
-    cells.join(",")
+fn delta_cells(formats: ComparedFormats) -> impl Serialize {
+    Format::COMPARED.map(|format| formats[format].bytes_with_deltas)
 }
 
-/// Writes the [`FORMAT_COLUMNS`]. Unknown values are empty.
-fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Result<()> {
-    for figures in [formats[Format::Compact], formats[Format::Columnar]] {
-        match figures.bytes {
-            Some(bytes) => write!(text, ",{bytes},{}", figures.is_estimate)?,
-            None => write!(text, ",,")?,
-        }
-    }
-    for (_, figures) in formats.iter() {
-        match figures.encode_us.zip(figures.decode_us) {
-            Some((encode_us, decode_us)) => write!(text, ",{encode_us},{decode_us}")?,
-            None => write!(text, ",,")?,
-        }
-    }
-    Ok(())
+/// The cells of the [`FORMAT_COLUMNS`].
+fn format_cells(formats: ComparedFormats) -> impl Serialize {
+    let sizes = [formats[Format::Compact], formats[Format::Columnar]];
+    let sizes = sizes.map(|size| (size.bytes, size.bytes.map(|_| size.is_estimate)));
+    let times = Format::COMPARED.map(|format| {
+        let times = formats[format].encode_us.zip(formats[format].decode_us);
+        times
+            .map(|(encode, decode)| (number(encode), number(decode)))
+            .unzip()
+    });
+    (sizes, times)
 }
 
 /// Writes size records as elements of a JSON array, each on a new line. `is_first_page` says that

@@ -10,10 +10,10 @@ use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
+use leasehold_text::duration::duration_text;
 use serde_json::{Map, Value};
 
 use crate::catalog::Catalog;
-use crate::catalog::duration::duration_text;
 use crate::catalog::error::{SettingError, UnreadableRecord};
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};

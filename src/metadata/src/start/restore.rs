@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_text::duration::duration_text;
 use thiserror::Error;
 
 use crate::catalog::Catalog;
-use crate::catalog::duration::duration_text;
 use crate::catalog::record::ClusterKind;
 use crate::records::cluster::swap_record;
 use crate::start::environment::Environment;

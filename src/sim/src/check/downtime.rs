@@ -14,8 +14,8 @@ use std::time::Duration;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MICROSECOND};
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::members::MemberState;
+use leasehold_text::duration::duration_text;
 
 use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckResult, Invariant, check_failed};

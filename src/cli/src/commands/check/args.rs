@@ -7,13 +7,12 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{Action, Operation, Scenario, Source};
 use leasehold_sim::campaign::{DEFAULT_SEEDS, run_duration};
 use leasehold_sim::transcript::Filter;
 use leasehold_sim::verdict::has_random_faults;
-use leasehold_text::duration;
+use leasehold_text::duration::{self, duration_text, short_duration};
 
 use crate::args::cluster::ClusterArgs;
 use crate::args::operations::OperationArgs;
@@ -21,7 +20,7 @@ use crate::args::shell::{flag, quoted};
 use crate::args::user_settings::UserSettings;
 use crate::commands::check::stores::SimulatedStore;
 use crate::output::basis::Basis;
-use crate::output::{self, CommandError, file};
+use crate::output::{CommandError, file};
 
 /// Check under simulated faults that no lease is lost or held twice
 ///
@@ -248,7 +247,7 @@ impl Check {
         if self.from.is_some_and(|from| from >= run_duration(&first)) {
             return Err(CommandError::Usage(format!(
                 "--from must be before the end of the run, at {}",
-                output::short_duration(run_duration(&first))
+                short_duration(run_duration(&first))
             )));
         }
         file::check(file, self.force, &self.given.files.except(&["html"]))?;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use leasehold_scenario::{Limit, Measure, Unit};
 use leasehold_sim::expectations::ExpectationResult;
+use leasehold_text::duration::precise_duration;
 
-use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
+use crate::output::{CommandError, Table, bytes, count, warn};
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
     let mut text = Table::of(results)

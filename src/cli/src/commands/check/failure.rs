@@ -1,17 +1,15 @@
 //! [`Failure`]: the moment of a run at which the page of `check --html` opens if an expectation is
 //! not met.
 
-use std::time::Duration;
-
 use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::{Limit, Measure};
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::verdict::Verdict;
 use leasehold_sim::worst_moments::Moment;
+use leasehold_text::duration::{precise_duration, seconds};
 use serde::Serialize;
 
 use crate::commands::check::expectations;
-use crate::output::precise_duration;
 
 /// An expectation that is not met, and the worst moment of its worst seed.
 #[derive(Clone, Copy)]
@@ -56,13 +54,13 @@ impl<'a> Failure<'a> {
         let Moment { group, from, to } = self.moment;
         let partition = group.map_or(String::new(), |group| format!(" in {group}"));
         let time = if from == to {
-            format!("at {}", seconds(from))
+            format!("at {}", seconds(from.floor_millis(), 3))
         } else {
             let length = precise_duration(self.moment.length());
             format!(
                 "from {} to {}, which is {length}",
-                seconds(from),
-                seconds(to)
+                seconds(from.floor_millis(), 3),
+                seconds(to.floor_millis(), 3)
             )
         };
         format!("The {} of this seed is{partition} {time}.", self.name())
@@ -84,9 +82,4 @@ impl<'a> Failure<'a> {
             label,
         }
     }
-}
-
-/// A time of the run, as the chart shows it.
-fn seconds(time: Duration) -> String {
-    format!("{}.{:03} s", time.as_secs(), time.subsec_millis())
 }

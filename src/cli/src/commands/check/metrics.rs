@@ -7,15 +7,13 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_format::model::ids::GroupKind;
-use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
+use leasehold_text::duration::{precise_duration, seconds};
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 
 use crate::output::basis::object_noun;
-use crate::output::{
-    Table, count, counted, more_in_json, paragraph, precise_duration, wrapped_list,
-};
+use crate::output::{Table, count, counted, more_in_json, paragraph, wrapped_list};
 
 /// Width of the longest bar of a histogram, in characters.
 const MAX_BAR_WIDTH: u64 = 40;
@@ -256,7 +254,7 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
             if outage.longest < Duration::from_secs(1) {
                 precise_duration(outage.longest)
             } else {
-                format!("{:.1} s", outage.longest.micros() as f64 / 1e6)
+                seconds(outage.longest, 1)
             }
         })
         .right("not recovered", |(_, outage)| {

@@ -26,6 +26,7 @@ use std::time::Duration;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{Scenario, keys};
 use leasehold_sim::campaign::{Campaign, CampaignSummary, run_duration, set_run_duration};
+use leasehold_text::duration::short_duration;
 
 use crate::args::operations::{EARLIER_OR_LONGER, warn_of_operations_before_their_node};
 use crate::args::user_settings::UserSettings;
@@ -79,7 +80,7 @@ impl Check {
         scenario.validate_cluster_settings().map_err(invalid)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {
-                let min = output::short_duration(min);
+                let min = short_duration(min);
                 CommandError::Usage(format!(
                     "--for is too short for the scenario {name}: it needs at least {min}"
                 ))
@@ -121,7 +122,7 @@ impl Check {
         {
             warn(format!(
                 "the run ends before {}: this operation never happens: {operation}",
-                output::short_duration(operation.at)
+                short_duration(operation.at)
             ));
         }
         warn_of_operations_before_their_node(&scenario);

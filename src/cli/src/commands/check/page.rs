@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use leasehold_daemon::server::dashboard;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::Scenario;
 use leasehold_sim::expectations::ExpectationResult;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
+use leasehold_text::duration::duration_text;
 use maud::{Markup, PreEscaped, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;

@@ -8,11 +8,10 @@ use indicatif::ProgressBar;
 use leasehold_embed::clock::monotonic;
 use leasehold_format::model::time::DurationExt;
 use leasehold_sim::campaign::CampaignSummary;
+use leasehold_text::duration::short_duration;
 
 use crate::commands::check::text::operation_counts;
-use crate::output::{
-    CommandError, StatusLineGuard, count, counted, decimal, live, print_message, short_duration,
-};
+use crate::output::{CommandError, StatusLineGuard, count, counted, decimal, live, print_message};
 use crate::signals::EndSignal;
 
 /// Interval of progress lines if standard error is not a terminal.

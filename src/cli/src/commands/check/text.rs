@@ -11,6 +11,7 @@ use leasehold_scenario::{Action, Source, StoreMajority};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::explanation::TimelineEntry;
+use leasehold_text::duration::short_duration;
 
 use crate::args::shell::wrapped_command;
 use crate::commands::check::args::Check;
@@ -18,8 +19,7 @@ use crate::commands::check::report::{CampaignReport, ViolationReport, describe_f
 use crate::commands::check::{expectations, metrics, outages, verdict};
 use crate::output::basis::SIMULATED;
 use crate::output::{
-    Table, count, counted, decimal, misread_warning, paragraph, short_duration, wrapped_list,
-    wrapped_text,
+    Table, count, counted, decimal, misread_warning, paragraph, wrapped_list, wrapped_text,
 };
 
 /// Maximum number of lines of a violation's report, without the [`GUARD_NOTE`].

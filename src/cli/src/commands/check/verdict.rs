@@ -2,9 +2,10 @@
 
 use leasehold_sim::cluster::outcomes::MissedOperation;
 use leasehold_sim::verdict::{Unchecked, Verdict};
+use leasehold_text::duration::short_duration;
 
 use crate::commands::check::expectations;
-use crate::output::{CommandError, counted, first_names, short_duration};
+use crate::output::{CommandError, counted, first_names};
 
 /// The most operations that the verdict names one by one.
 const MAX_NAMED_OPERATIONS: usize = 5;

@@ -1,9 +1,10 @@
 //! The output of `leasehold compare --csv`: a line for each batch and format.
 
-use std::io;
+use std::io::{self, Write};
 
 use leasehold_compare::codec::CodecResult;
 use leasehold_compare::sweep::Point;
+use leasehold_text::csv::write_csv;
 
 use crate::commands::compare::results::{MeasuredBatch, Results};
 
@@ -20,26 +21,22 @@ const FIGURES: [&str; 9] = [
     "machine_was_busy",
 ];
 
-pub(super) fn text(results: &Results) -> io::Result<String> {
+pub(super) fn write(out: &mut impl Write, results: &Results) -> io::Result<()> {
     // A spreadsheet would take such a file name for a formula.
     let source = if results.name.starts_with(['=', '+', '-', '@', '\t', '\r']) {
         format!("./{}", results.name)
     } else {
         results.name.clone()
     };
-    let mut csv = csv::Writer::from_writer(Vec::new());
     let mut header = Vec::from_iter(results.extra_column().map(Point::field));
     header.extend(["leases", "format"]);
     header.extend(FIGURES);
     header.extend(["batch", "error"]);
-    csv.write_record(header)?;
-    for batch in &results.batches {
-        for codec in &batch.overview.times.results {
-            csv.write_record(line(batch, codec, &source))?;
-        }
-    }
-    let bytes = csv.into_inner().map_err(csv::IntoInnerError::into_error)?;
-    String::from_utf8(bytes).map_err(io::Error::other)
+    let rows = results.batches.iter().flat_map(|batch| {
+        let codecs = batch.overview.times.results.iter();
+        codecs.map(|codec| line(batch, codec, &source))
+    });
+    write_csv(out, &header.join(","), rows)
 }
 
 fn line(batch: &MeasuredBatch, codec: &CodecResult, source: &str) -> Vec<String> {

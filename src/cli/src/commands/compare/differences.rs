@@ -1,13 +1,14 @@
 //! The report of `compare --baseline`: a table of the changes for each batch, and notes.
 
-use leasehold_compare::baseline::difference::{Difference, Figure, percent_text};
+use leasehold_compare::baseline::difference::{Difference, Figure};
 use leasehold_compare::baseline::differences::Differences;
 use leasehold_compare::baseline::saved::Baseline;
 use leasehold_metadata::reports::gate::Verdict;
+use leasehold_text::duration::rounded_micros;
+use leasehold_text::numbers::percent;
 use maud::{Markup, html};
 
-use crate::output::page;
-use crate::output::{Table, count, counted, escape_control, paragraph, rounded_micros};
+use crate::output::{Table, count, counted, escape_control, page, paragraph};
 
 const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
     exceeds the noise.";
@@ -28,7 +29,7 @@ fn origin(differences: &Differences) -> String {
 fn describe_drift(drift: f64) -> String {
     format!(
         "The whole machine was up to {} {} than for the baseline, and the new times are corrected for that.",
-        percent_text(100.0 * drift.abs()),
+        percent(100.0 * drift.abs()),
         if drift > 0.0 { "slower" } else { "faster" }
     )
 }

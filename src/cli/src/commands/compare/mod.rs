@@ -45,8 +45,8 @@ use crate::commands::compare::times::{main_formats, print_warnings, with_progres
 use crate::output::basis::Basis;
 use crate::output::live::progress_bar;
 use crate::output::{
-    CommandError, Context, StatusLineGuard, file, gate, print, print_json, print_message, warn,
-    wrapped_text,
+    CommandError, Context, StatusLineGuard, file, gate, print, print_json, print_message,
+    print_with, warn, wrapped_text,
 };
 
 impl Compare {
@@ -153,7 +153,7 @@ impl Compare {
         let printed = if self.json {
             json::print_times(json::Sweep::of(&results), differences.as_ref())
         } else if self.csv {
-            print_csv(&results)
+            print_with(|out| csv::write(out, &results))
         } else if let Some(differences) = &differences {
             print(&format!(
                 "{}.\n{}",
@@ -190,7 +190,7 @@ impl Compare {
             if let Some(note) = &results.gaps_note {
                 print_message(note);
             }
-            print_csv(&results)
+            print_with(|out| csv::write(out, &results))
         } else if self.measures_all() {
             let batch = subject.batch();
             let changed = self.changed.unwrap_or(batch.len().div_ceil(1000));
@@ -355,10 +355,6 @@ fn saved_entries(
     };
     let entries = differences.baseline.entries(subject, point);
     entries.map_err(|mismatch| CommandError::Usage(mismatch.to_string()))
-}
-
-fn print_csv(results: &Results) -> Result<(), CommandError> {
-    print(&csv::text(results).context("CSV")?)
 }
 
 /// Measures the codecs of the default report, or those of `--all`.

@@ -6,14 +6,15 @@ use leasehold_compare::overview::Overview;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::sweep::Point;
 use leasehold_format::codec::Format;
+use leasehold_text::duration::rounded_time;
 use maud::{Markup, Render, html};
 
 use crate::commands::compare::differences;
 use crate::commands::compare::results::{MeasuredBatch, Results};
 use crate::commands::compare::times::page_fault_warning;
+use crate::output::bytes;
 use crate::output::page::chart::{Chart, Position, Tick, circle, line};
 use crate::output::page::{Banner, Page, legend, row, section, table};
-use crate::output::{bytes, rounded_time};
 
 const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
     own their names.";

@@ -7,9 +7,10 @@ use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::FormatVariant;
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::{Measurement, OnProgress, Timing};
+use leasehold_text::duration::rounded_time;
 use leasehold_text::percentile::MIN_SAMPLES_FOR_P99;
 
-use crate::output::{CommandError, Table, print, rounded_time, warn};
+use crate::output::{CommandError, Table, print, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {

@@ -9,9 +9,11 @@ use leasehold_daemon::server::api::{
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_sim::cluster::{READ_COST, WRITE_COST};
 use leasehold_sketch::key::MAX_KEY_LEN;
+use leasehold_text::duration::short_duration;
+use leasehold_text::numbers::percent;
 
 use crate::commands::hot::key_file::KeyFileStatistics;
-use crate::output::{Table, count, counted, decimal, short_duration, utc_seconds};
+use crate::output::{Table, count, counted, decimal, utc_seconds};
 
 /// Keys with more characters than this are shortened in the list of hot keys.
 const MAX_KEY_CHARS: usize = 40;
@@ -59,7 +61,7 @@ pub(super) fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io
 pub(super) fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
     let table = &hot.table;
     let cost = count(table.cost);
-    let share = percent(table.share);
+    let share = percent(100.0 * table.share);
     let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
     writeln!(
         out,
@@ -74,7 +76,7 @@ pub(super) fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64)
     Table::of(&table.partitions)
         .right("partition", |partition| partition.partition.to_string())
         .right("cost", |partition| count(partition.cost))
-        .right("share", |partition| percent(partition.share))
+        .right("share", |partition| percent(100.0 * partition.share))
         .left("holder", holder)
         .right("times average node", |partition| {
             decimal(partition.times_average, 2)
@@ -175,11 +177,15 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
     Table::of(tables)
         .left("table", |table| table.table.to_string())
         .right("cost", |table| count(table.cost))
-        .right("share", |table| percent(table.share))
+        .right("share", |table| percent(100.0 * table.share))
         .left("hottest\npartition", |table| {
             let hottest = table.partitions.first();
             hottest.map_or_else(String::new, |partition| {
-                format!("{} ({})", partition.partition, percent(partition.share))
+                format!(
+                    "{} ({})",
+                    partition.partition,
+                    percent(100.0 * partition.share)
+                )
             })
         })
         .left("its holder", |table| {
@@ -190,7 +196,7 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
             let hottest = table.keys.hot.first();
             hottest.map_or_else(String::new, |hot| {
                 let key = shorten_key(&hot.key, max_key_chars);
-                format!("{key} ({})", percent(hot.share))
+                format!("{key} ({})", percent(100.0 * hot.share))
             })
         })
         .right("hot keys", |table| count(table.keys.hot.len() as u64))
@@ -226,7 +232,7 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
     if !keys.hot.is_empty() {
         Table::of(&keys.hot)
             .left("hot key", |key| shorten_key(&key.key, MAX_KEY_CHARS))
-            .right("share", |key| percent(key.share))
+            .right("share", |key| percent(100.0 * key.share))
             .left("", |key| {
                 if keys.unsplittable.contains(key) {
                     "exceeds one part".to_owned()
@@ -255,7 +261,7 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
         .collect();
     Table::of(&rows)
         .right("part", |(number, ..)| count(*number))
-        .right("share", |(.., share)| percent(*share))
+        .right("share", |(.., share)| percent(100.0 * *share))
         .left("from key", |(_, key, _)| (*key).to_owned())
         .write(out)?;
     writeln!(
@@ -280,7 +286,7 @@ fn accuracy_notes<'a>(
     if known < 0.995 {
         notes.push(format!(
             "Keys are known for as little as {} of a table's cost.",
-            percent(known)
+            percent(100.0 * known)
         ));
     }
     let resolution = tables
@@ -288,7 +294,7 @@ fn accuracy_notes<'a>(
         .map(|keys| keys.resolution)
         .fold(0.0, f64::max);
     if resolution > 0.01 {
-        let share = percent((2.0 * resolution).min(1.0));
+        let share = percent(100.0 * (2.0 * resolution).min(1.0));
         notes.push(format!(
             "Few keys were kept: shares are rough, and hot keys below {share} may be missing."
         ));
@@ -305,10 +311,6 @@ fn accuracy_notes<'a>(
 fn holder(partition: &HotPartition) -> String {
     let name = partition.holder.as_deref();
     name.unwrap_or("none").to_owned()
-}
-
-fn percent(part: f64) -> String {
-    format!("{} %", decimal(part * 100.0, 1))
 }
 
 /// Shortens a key in the middle: long keys often have the same beginning.

@@ -6,11 +6,10 @@ use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
 use leasehold_import::{ObjectSummary, Summary};
 use leasehold_input::listing::ListingSummary;
+use leasehold_text::duration::short_duration;
 
 use crate::args::shell;
-use crate::output::{
-    self, against_naive, bytes, count, counted, paragraph, short_duration, utc_seconds,
-};
+use crate::output::{self, against_naive, bytes, count, counted, paragraph, utc_seconds};
 
 /// Maximum number of rows in the list of zones and tables.
 const MAX_ROWS: usize = 12;

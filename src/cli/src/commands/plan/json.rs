@@ -17,6 +17,7 @@ use leasehold_sim::plan::storage::{Capacity, StorageForecast};
 use leasehold_sim::plan::sweep::{Cell, Setting, Value, verdict_or_invalid};
 use leasehold_sim::plan::tolerances::Tolerance;
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::csv;
 use serde::Serialize;
 
 use crate::commands::plan::report::Report;
@@ -152,15 +153,12 @@ struct VerdictField(#[serde(serialize_with = "verdict_or_invalid")] Option<Verdi
 
 /// Writes the sweep as CSV, with a line for each combination.
 pub(super) fn write_csv(out: &mut impl Write, report: &SweepReport<'_>) -> io::Result<()> {
-    let mut csv = csv::WriterBuilder::new()
-        .has_headers(false)
-        .from_writer(out);
     let settings = report.sweep.axes().map(|axis| field_name(axis.setting));
-    csv.write_record(settings.chain(FIELDS.map(str::to_owned)))?;
-    for cell in &report.cells {
+    let header: Vec<_> = settings.chain(FIELDS.map(str::to_owned)).collect();
+    let rows = report.cells.iter().map(|cell| {
         let point: Vec<_> = cell.point.iter().map(|(_, value)| value.number()).collect();
         let problems: Vec<_> = cell.problems.iter().map(|problem| problem.name()).collect();
-        let record = (
+        (
             point,
             VerdictField(cell.verdict),
             cell.is_recommended,
@@ -170,8 +168,7 @@ pub(super) fn write_csv(out: &mut impl Write, report: &SweepReport<'_>) -> io::R
             cell.bytes_per_day,
             cell.exceeded_limit.map(|crossing| crossing.kind),
             problems.join(" "),
-        );
-        csv.serialize(record)?;
-    }
-    csv.flush()
+        )
+    });
+    csv::write_csv(out, &header.join(","), rows)
 }

@@ -9,11 +9,12 @@ use leasehold_metadata::reports::gate::Outcome;
 use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
+use leasehold_text::duration::{in_seconds, seconds};
+use leasehold_text::numbers::percent;
 use maud::{Markup, html};
 
 use crate::commands::plan::chart::{Dot, scatter_plot};
 use crate::commands::plan::problems::{self, describe_lapse_causes};
-use crate::commands::plan::report::{in_seconds, percent};
 use crate::commands::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, value_text};
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict::describe_exceeded;
@@ -379,13 +380,12 @@ fn describe_problems(cell: &Cell) -> (String, String) {
 /// The swept settings of one combination and its results, as pairs of a label and a formatted
 /// value.
 fn figures(cell: &Cell) -> Vec<(String, String)> {
-    let seconds = |time| format!("{:.2} s", in_seconds(time));
     let outage = cell
         .node_outage
-        .map_or("no end".to_owned(), |time| seconds(time.into()));
+        .map_or("no end".to_owned(), |time| seconds(time, 2));
     let stored = cell.bytes_per_day.map(|size| bytes(size as f64));
     let results = [
-        ("margin", cell.margin.map(seconds)),
+        ("margin", cell.margin.map(|margin| seconds(margin, 2))),
         ("outage", cell.is_in_time().then_some(outage)),
         ("stored per day", stored),
     ];

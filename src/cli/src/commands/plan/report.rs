@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{ClusterTime, DurationExt, SignedDuration};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
 use leasehold_sim::plan::margin::Margin;
 use leasehold_sim::plan::storage::StorageForecast;
 use leasehold_sim::plan::tolerances::Tolerance;
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration::{in_seconds, short_duration};
 
 use crate::commands::plan::settings::ListedSettings;
 use crate::output::basis::Basis;
-use crate::output::{counted, paragraph, short_duration, utc};
+use crate::output::{counted, paragraph, utc};
 
 /// 100 years. If a limit is exceeded only after more days than this, the report gives no date for
 /// it.
@@ -123,29 +124,4 @@ pub(crate) fn growing_objects(trial: &Trial) -> &'static str {
 /// A number of days as a duration: `3h 20m`.
 pub(crate) fn days_text(days: f64) -> String {
     short_duration(Duration::from_secs((days * DAY_MS / 1e3).round() as u64))
-}
-
-/// The number of seconds, for printing. `as_secs_f64` rounds twice, so 1.14 s would be printed as
-/// 1.1400000000000001.
-pub(crate) fn in_seconds(time: impl Into<SignedDuration>) -> f64 {
-    time.into().micros() as f64 / 1e6
-}
-
-/// A time as on the command line: `8.8ms`, `2.9s`.
-pub(crate) fn short_time(time: Duration) -> String {
-    if time < Duration::from_secs(1) {
-        format!("{}ms", time.micros() as f64 / 1e3)
-    } else {
-        format!("{}s", in_seconds(time))
-    }
-}
-
-/// Formats a percentage that is known to be above 0, so that a tiny one is shown as `<0.01 %` and
-/// not as 0.
-pub(crate) fn percent(value: f64) -> String {
-    match value {
-        ..0.01 => "<0.01 %".to_owned(),
-        ..1.0 => format!("{value:.2} %"),
-        _ => format!("{value:.0} %"),
-    }
 }

@@ -1,9 +1,9 @@
 //! [`ListedSettings`]: the settings on which a forecast rests, as the terminal and the page list
 //! them.
 
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::keys;
 use leasehold_sim::plan::storage::Capacity;
+use leasehold_text::duration::duration_text;
 
 use crate::commands::plan::args::Plan;
 use crate::output::basis::{Basis, SIMULATED};

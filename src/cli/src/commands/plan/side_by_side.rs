@@ -7,8 +7,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_sim::plan::failures::OutageRange;
+use leasehold_text::duration::{in_seconds, seconds};
+use leasehold_text::numbers::percent;
 
-use crate::commands::plan::report::{Report, heading, in_seconds, percent};
+use crate::commands::plan::report::{Report, heading};
 use crate::commands::plan::text::{
     MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, TOLERANCES, WITHOUT_FAILOVER, configuration_keys,
     describe_tolerance, model_notes, outage_parts, outage_time,
@@ -145,10 +147,7 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
         "-".to_owned()
     };
     vec![
-        (
-            "margin of a renewal".to_owned(),
-            format!("{:.3} s", in_seconds(margin.left)),
-        ),
+        ("margin of a renewal".to_owned(), seconds(margin.left, 3)),
         ("not served in a simulated hour".to_owned(), unserved),
     ]
 }

@@ -10,9 +10,10 @@ use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::storage::LimitKind;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Value, to_flags};
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration::in_seconds;
 
 use crate::commands::plan::problems::describe_lapse_causes;
-use crate::commands::plan::report::{self, heading, in_seconds, short_time};
+use crate::commands::plan::report::{self, heading};
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{CommandError, Table, bytes, count, paragraph, table};
 
@@ -80,7 +81,8 @@ pub(crate) const fn noun(setting: Setting) -> &'static str {
 /// A swept value in a table or a label: `2.9s` or `1,000`.
 pub(crate) fn value_text(value: Value) -> String {
     match value {
-        Value::Time(time) => short_time(time),
+        Value::Time(time) if time.as_secs() == 0 => format!("{}ms", time.as_micros() as f64 / 1e3),
+        Value::Time(time) => format!("{}s", in_seconds(time)),
         Value::Count(number) => count(number),
     }
 }

@@ -7,11 +7,12 @@ use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Value};
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration::rounded_duration;
 
 use crate::commands::plan::problems;
 use crate::commands::plan::sweep::{noun, value_text};
 use crate::commands::plan::verdict::{
-    Severity, Statement, Statements, describe_limit, has_broken, renewed_in_time, rounded,
+    Severity, Statement, Statements, describe_limit, has_broken, renewed_in_time,
     stored_in_next_day,
 };
 use crate::output::{bytes, counted};
@@ -150,7 +151,7 @@ fn count_verdicts(cells: &[Cell], is_broken: bool) -> Statement {
 fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
     let mut statements = Vec::new();
     let outages = cells.iter().filter_map(|cell| cell.node_outage);
-    if let Some(time) = range(outages, rounded) {
+    if let Some(time) = range(outages, rounded_duration) {
         let has_endless = cells
             .iter()
             .any(|cell| cell.problems.contains(&Problem::NoRecovery));

@@ -6,7 +6,6 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_format::model::time::SignedDuration;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::experiment::Impact;
@@ -16,17 +15,17 @@ use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Crossing, FormatCost};
 use leasehold_sim::plan::tolerances::{Cause, Tolerance};
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration::{duration_text, seconds, short_duration};
+use leasehold_text::numbers::percent;
 
 use crate::commands::plan::problems::describe_lapse_cause;
 use crate::commands::plan::report::{
-    MAX_DAYS, Report, days_text, describe_cluster, growing_objects, heading, in_seconds, percent,
-    short_name,
+    MAX_DAYS, Report, days_text, describe_cluster, growing_objects, heading, short_name,
 };
 use crate::commands::plan::verdict;
 use crate::output::basis::{SIMULATED, object_noun};
 use crate::output::{
-    Table, bytes, count, counted, decimal, first_names, paragraph, short_duration, table,
-    wrapped_list,
+    Table, bytes, count, counted, decimal, first_names, paragraph, table, wrapped_list,
 };
 
 /// The longest name of a table or distribution zone that fits into the header of the table of
@@ -148,7 +147,7 @@ impl Report<'_> {
         ));
         let sum = Table::of(&rows)
             .left("  step", |(name, ..)| name.clone())
-            .right("time", |(_, time, _)| format!("{:.3} s", in_seconds(*time)))
+            .right("time", |(_, time, _)| seconds(*time, 3))
             .left("", |(.., note)| (*note).to_owned());
         let result = if margin.has_lapsed {
             format!(
@@ -161,7 +160,7 @@ impl Report<'_> {
         let conclusion = match margin.lapse_cause {
             None | Some(LapseCause::SlowRenewals) => format!(
                 "A stall of the driver or the store can cause a lapse if it exceeds {}.\n",
-                seconds(margin.max_stall)
+                seconds(margin.max_stall, 3)
             ),
             Some(cause) => paragraph(&format!(
                 "The margin is large enough, but leases can still lapse, because {}.",
@@ -174,7 +173,7 @@ impl Report<'_> {
              {conclusion}\
              The store gets {} writes a day.\n",
             sum.text(),
-            seconds(margin.delivery),
+            seconds(margin.delivery, 3),
             count(margin.writes_per_day)
         )
     }
@@ -183,9 +182,9 @@ impl Report<'_> {
         let network = &self.trial.scenario.network;
         let row = |tolerance: &Tolerance| {
             let assumed = match tolerance.cause {
-                Cause::StoreLatency => seconds(network.store_p99()),
-                Cause::NetworkDelay => seconds(network.max_delay),
-                Cause::ClockSkew => seconds(self.trial.clock_skew()),
+                Cause::StoreLatency => seconds(network.store_p99(), 3),
+                Cause::NetworkDelay => seconds(network.max_delay, 3),
+                Cause::ClockSkew => seconds(self.trial.clock_skew(), 3),
                 Cause::DriverPause | Cause::MessageLoss => String::new(),
             };
             let (name, limit) = describe_tolerance(tolerance);
@@ -490,7 +489,7 @@ pub(crate) fn describe_tolerance(tolerance: &Tolerance) -> (String, String) {
     };
     let value = |value| match tolerance.cause {
         Cause::MessageLoss => format!("{value} %"),
-        _ => seconds(Duration::from_millis(value)),
+        _ => seconds(Duration::from_millis(value), 3),
     };
     let limit = match tolerance.lapses_at {
         Some(0) => "lapses even at 0".to_owned(),
@@ -556,7 +555,7 @@ fn outage_row(name: String, OutageRange { best, worst }: OutageRange) -> Vec<Str
 pub(crate) fn outage_time(time: Duration) -> String {
     match time {
         Duration::ZERO => "-".to_owned(),
-        time => format!("{:.2} s", in_seconds(time)),
+        time => seconds(time, 2),
     }
 }
 
@@ -622,8 +621,4 @@ fn format_name(cost: &FormatCost) -> String {
         cost.format,
         if cost.is_chosen { " *" } else { "" }
     )
-}
-
-fn seconds(time: Duration) -> String {
-    format!("{:.3} s", in_seconds(time))
 }

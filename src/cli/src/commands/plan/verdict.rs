@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM};
+use leasehold_format::model::time::MAX_DRIFT_PPM;
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
@@ -14,11 +14,11 @@ use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, Crossing, LimitKind};
 use leasehold_sim::plan::trial::Trial;
+use leasehold_text::duration::{in_seconds, rounded_duration};
+use leasehold_text::numbers::percent;
 
 use crate::commands::plan::problems::describe_lapse_cause;
-use crate::commands::plan::report::{
-    MAX_DAYS, Report, days_text, growing_objects, in_seconds, percent,
-};
+use crate::commands::plan::report::{MAX_DAYS, Report, days_text, growing_objects};
 use crate::commands::plan::sweep::TIGHT;
 use crate::output::basis::Basis;
 use crate::output::stored_text::describe_storage;
@@ -236,7 +236,7 @@ fn misread(trial: &Trial) -> Option<Statement> {
 fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
     let in_time = renewed_in_time(is_stopped_by_limit);
     let margin = &report.margin;
-    let spare = rounded(margin.max_stall);
+    let spare = rounded_duration(margin.max_stall);
     let cause = margin.lapse_cause.unwrap_or(LapseCause::SlowRenewals);
     let reason = describe_lapse_cause(cause);
     match margin.verdict {
@@ -281,13 +281,13 @@ fn node_crash(report: &Report<'_>) -> Vec<Statement> {
         statements.push(Statement::normal(format!(
             "If {event}, the outage of {} lasts up to {}.",
             counted(worst.affected as u64, "partition"),
-            rounded(worst.unserved)
+            rounded_duration(worst.unserved)
         )));
     }
     match cost.without_failover.map(|range| range.worst) {
         Some(stranded) if stranded.lost == 0 => statements.push(Statement::normal(format!(
             "Partitions that can't fail over to another node wait for up to {}.",
-            rounded(stranded.unserved)
+            rounded_duration(stranded.unserved)
         ))),
         Some(stranded) if worst.lost == 0 => {
             statements.push(Statement::risk(format!(
@@ -354,7 +354,7 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     if let Some(event) = longest_event {
         statements.push(Statement::normal(format!(
             "If {event}, the outage lasts up to {}.",
-            rounded(longest)
+            rounded_duration(longest)
         )));
     }
     statements
@@ -511,14 +511,5 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
         (Some(tables), _) => {
             format!("The {limit} would be exceeded if the cluster grew to {tables} {objects}.")
         }
-    }
-}
-
-/// A time for a sentence: `350 ms`, `6.7 s`.
-pub(super) fn rounded(time: Duration) -> String {
-    if time < Duration::from_secs(1) {
-        format!("{} ms", time.millis())
-    } else {
-        format!("{:.1} s", in_seconds(time))
     }
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use leasehold_format::model::time::MILLISECOND;
 use leasehold_scenario::{PreviousScenario, SimulationStart, Source};
+use leasehold_text::duration::{elapsed_text, short_duration};
 
 use crate::commands::scenarios;
-use crate::output::{counted, first_names, short_duration, wrapped_text};
+use crate::output::{counted, first_names, wrapped_text};
 
 /// The source of the scenario, if the start continues the stored one.
 fn continued_source(plan: &SimulationStart) -> Option<&Source> {
@@ -106,7 +107,7 @@ pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
             position,
             has_remaining_operations,
         } => {
-            let mut note = format!("ending the scenario {name} at {}", position_text(*position));
+            let mut note = format!("ending the scenario {name} at {}", elapsed_text(*position));
             if *has_remaining_operations {
                 note += ": its remaining operations are dropped";
             }
@@ -140,7 +141,7 @@ pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
 
 fn describe_position(plan: &SimulationStart) -> Option<String> {
     let name = &continued_source(plan)?.name;
-    let position = position_text(plan.progress.position);
+    let position = elapsed_text(plan.progress.position);
     let place = match plan.scenario.duration {
         Some(duration) if plan.progress.has_ended(&plan.scenario) => {
             format!("{position} (it ended at {})", short_duration(duration))
@@ -153,12 +154,4 @@ fn describe_position(plan: &SimulationStart) -> Option<String> {
         note += &format!(", after {}", counted(plan.progress.executed, "operation"));
     }
     Some(note)
-}
-
-/// A position in whole seconds.
-pub(crate) fn position_text(position: Duration) -> String {
-    match position.as_secs() {
-        0 => "0s".to_owned(),
-        seconds => short_duration(Duration::from_secs(seconds)),
-    }
 }

@@ -18,7 +18,6 @@ use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_format::codec::Format;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
@@ -32,7 +31,7 @@ use leasehold_sim::campaign::run_duration;
 use leasehold_sim::plan::trial::Trial;
 use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
-use leasehold_text::duration;
+use leasehold_text::duration::{self, duration_text, short_duration};
 use serde_json::json;
 
 use crate::args::leases::LeasesArgs;
@@ -48,9 +47,7 @@ use crate::commands::scenarios;
 use crate::commands::service::json::ProgressJson;
 use crate::commands::service::{ServiceArgs, check_new_cluster};
 use crate::output::repeated_warnings::RepeatedWarnings;
-use crate::output::{
-    CommandError, bytes, counted, live, print_message, short_duration, warn, wrapped_text,
-};
+use crate::output::{CommandError, bytes, counted, live, print_message, warn, wrapped_text};
 
 /// If a run at full speed will store more bytes than this, it prints a note before it starts. sled
 /// writes about three times as much to the disk.

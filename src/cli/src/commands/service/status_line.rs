@@ -7,9 +7,10 @@ use leasehold_daemon::status::{FormatMeasurement, Status};
 use leasehold_daemon::warnings::{Warning, warnings};
 use leasehold_format::model::time::MILLISECOND;
 use leasehold_metadata::catalog::settings::Layout;
+use leasehold_text::duration::{rounded_micros, short_duration};
 
-use crate::commands::run::continuation::{Position, position_text};
-use crate::output::{against_naive, bytes, count, counted, factor, rounded_micros, short_duration};
+use crate::commands::run::continuation::Position;
+use crate::output::{against_naive, bytes, count, counted, factor};
 
 /// Maximum width of a status line, characters.
 const LINE_WIDTH: usize = 80;
@@ -166,7 +167,7 @@ fn progress_line(status: &Status, run_for: Duration, position: Position) -> Stri
 }
 
 pub(super) fn elapsed(status: &Status) -> String {
-    position_text(Duration::from_millis(status.elapsed_ms))
+    short_duration(Duration::from_secs(status.elapsed_ms / 1_000))
 }
 
 #[cfg(test)]

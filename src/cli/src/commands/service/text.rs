@@ -7,16 +7,14 @@ use leasehold_daemon::status::Status;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::records::sizes::ByFormat;
 use leasehold_metadata::reports::summary::SizeSummary;
+use leasehold_text::duration::{elapsed_text, rounded_micros, short_duration};
 
-use crate::commands::run::continuation::{Position, position_text};
+use crate::commands::run::continuation::Position;
 use crate::commands::service::status_line::{describe_median_commit, elapsed};
 use crate::output::format_table::{FormatTable, LatestBatch};
 use crate::output::marks::explain_marks;
 use crate::output::stored_text::describe_stored;
-use crate::output::{
-    count, counted, decimal, misread_warning, paragraph, rounded_micros, short_duration,
-    wrapped_text,
-};
+use crate::output::{count, counted, decimal, misread_warning, paragraph, wrapped_text};
 
 /// Facts that the final summary must mention, because its figures would be misleading without them.
 #[derive(Debug, Default)]
@@ -125,7 +123,7 @@ fn describe_position(status: &Status, start: Position) -> String {
         Some(_) if position.has_ended() => "\nThe scenario has ended.".to_owned(),
         Some(duration) => format!(
             "\nThe scenario is at {} of {}.",
-            position_text(position.reached),
+            elapsed_text(position.reached),
             short_duration(duration)
         ),
         None => String::new(),

@@ -35,7 +35,7 @@ impl RowExport {
             if self.is_json {
                 size_records::write_json_elements(out, rows, is_first_page)
             } else {
-                size_records::write_csv(out, rows)
+                size_records::write_rows_csv(out, rows)
             }
         })
     }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::ClusterTime;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::reports::sizes::{SizeBucket, SizeReport};
+use leasehold_text::duration::{duration_text, rounded_micros};
 use maud::{Markup, Render, html};
 
 use crate::commands::sizes::notes::Notes;
@@ -19,7 +19,7 @@ use crate::output::page::axis::Axis;
 use crate::output::page::chart::{Chart, Position, Tick, bar, circle};
 use crate::output::page::{self, Page, row, section, table};
 use crate::output::stored_text::describe_stored;
-use crate::output::{bytes, rounded_micros, utc_seconds};
+use crate::output::{bytes, utc_seconds};
 
 /// The number of buckets in a chart, unless `--by` gives their width.
 pub(super) const MAX_BUCKETS: u64 = 200;

@@ -7,11 +7,10 @@ use leasehold_metadata::records::sizes::CommitFigures;
 use leasehold_metadata::reports::explanation::ExplainedBatch;
 use leasehold_metadata::reports::sizes::SizeReport;
 use leasehold_metadata::reports::summary::SizeSummary;
+use leasehold_text::duration::rounded_micros;
 
 use crate::output::marks::{UNKNOWN, estimate_mark, lower_bound_mark};
-use crate::output::{
-    Table, bytes, count, factor, paragraph, rounded_micros, utc, utc_seconds, wrapped_message,
-};
+use crate::output::{Table, bytes, count, factor, paragraph, utc, utc_seconds, wrapped_message};
 
 /// The indentation of an explanation below its batch.
 const INDENT: &str = "    ";

@@ -4,6 +4,8 @@ use std::io::{self, Write};
 
 use leasehold_daemon::server::api::table_sizes::{BatchPart, TableSizes};
 use leasehold_format::codec::Format;
+use leasehold_text::csv;
+use leasehold_text::numbers::share;
 
 use crate::output::{Table, against_naive, bytes, count, counted};
 
@@ -30,23 +32,16 @@ pub(super) fn write_text(out: &mut impl Write, sizes: &TableSizes) -> io::Result
         .right("naive bytes", |(_, part)| count(part.naive_bytes))
         .right("compact bytes", |(_, part)| count(part.compact_bytes))
         .right("share", |(_, part)| {
-            let share = part.compact_bytes as f64 / batch.compact_bytes.max(1) as f64;
-            format!("{:.2} %", 100.0 * share)
+            share(part.compact_bytes, batch.compact_bytes)
         })
         .write(out)
 }
 
 /// Writes one line for each part, so that each column adds up to the batch.
 pub(super) fn write_csv(out: &mut impl Write, sizes: &TableSizes) -> io::Result<()> {
-    writeln!(out, "part,leases,naive_bytes,compact_bytes")?;
-    for (name, part) in named_parts(sizes, "others".to_owned()) {
-        writeln!(
-            out,
-            "{name},{},{},{}",
-            part.leases, part.naive_bytes, part.compact_bytes
-        )?;
-    }
-    Ok(())
+    let parts = named_parts(sizes, "others".to_owned()).into_iter();
+    let rows = parts.map(|(name, part)| (name, part.leases, part.naive_bytes, part.compact_bytes));
+    csv::write_csv(out, "part,leases,naive_bytes,compact_bytes", rows)
 }
 
 fn named_parts(sizes: &TableSizes, name_of_others: String) -> Vec<(String, BatchPart)> {

@@ -10,19 +10,20 @@ use leasehold_daemon::server::api::Formats;
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
-use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{ByFormat, CommitFigures, FormatFigures};
 use leasehold_metadata::reports::sizes::{DamagedRange, SizeBucket, SizeReport};
 use leasehold_metadata::reports::summary::{RangeEnd, SizeSummary};
+use leasehold_text::duration::{duration_text, short_duration};
+use leasehold_text::numbers::share;
 
 use crate::commands::sizes::peaks::{self, size};
 use crate::output::format_table::{FormatTable, LatestBatch};
 use crate::output::marks::{UNKNOWN, estimate_mark};
 use crate::output::stored_text::describe_stored;
 use crate::output::{
-    Table, count, counted, decimal, paragraph, renewals_among_them, short_duration, table, utc,
-    utc_seconds, wrapped_text,
+    Table, count, counted, decimal, paragraph, renewals_among_them, table, utc, utc_seconds,
+    wrapped_text,
 };
 
 const LINE_WIDTH: usize = 80;
@@ -324,8 +325,11 @@ fn purposes(summary: &SizeSummary) -> String {
         ("all that was stored", summary.stored_bytes),
     ];
     let rows = rows.map(|(name, bytes)| {
-        let percent = 100.0 * bytes as f64 / summary.stored_bytes.max(1) as f64;
-        vec![name.to_owned(), size(bytes), format!("{percent:.1} %")]
+        vec![
+            name.to_owned(),
+            size(bytes),
+            share(bytes, summary.stored_bytes),
+        ]
     });
     table(&["written for", "bytes", "share"], rows)
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::DurationExt;
+use leasehold_text::duration::duration_text;
 use serde_json::Value;
 
-use crate::catalog::duration::{duration_text, parse_duration, parse_micros, parse_millis};
+use crate::catalog::duration::{parse_duration, parse_micros, parse_millis};
 use crate::catalog::error::SettingError;
 
 const NEVER: &str = "never";

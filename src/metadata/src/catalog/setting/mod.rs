@@ -8,11 +8,11 @@ mod form;
 
 use std::time::Duration;
 
+use leasehold_text::duration::duration_text;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::catalog::duration::duration_text;
 use crate::catalog::error::{SettingError, plain_message};
 pub use crate::catalog::setting::form::{Form, parse_bytes, to_lowercase, to_text};
 
@@ -79,7 +79,8 @@ macro_rules! settings {
         impl $name {
             /// The settings of this section.
             pub const KEYS: &[$crate::catalog::setting::Key] = {
-                use $crate::catalog::setting::{Form::*, Scope::*, *};
+                use $crate::catalog::setting::*;
+                use $crate::catalog::setting::{Form::*, Scope::*};
                 // The optional key can't be expanded together with the doc lines, because they
                 // repeat differently. So each field's declaration first becomes a constant.
                 $(

@@ -6,7 +6,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use leasehold_text::duration::elapsed_text;
+
+use crate::reports::baseline::elapsed::{change, describe_period};
 use crate::reports::baseline::runs::Runs;
 use crate::reports::baseline::spans::Bounds;
 use crate::reports::gate::{Threshold, Verdict};

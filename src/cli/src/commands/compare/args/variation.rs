@@ -12,8 +12,9 @@ use leasehold_compare::sweep::Point;
 use leasehold_format::codec::samples::Sample;
 use leasehold_input::json_lines::MAX_LEASES;
 use leasehold_metadata::config::{ClusterShape, Settings};
+use leasehold_text::duration::short_duration;
 
-use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
+use crate::output::{CommandError, count, counted, wrapped_text};
 
 /// What the user has chosen for a generated workload. Everything else stays as it is in that
 /// workload.

@@ -3,11 +3,12 @@
 use leasehold_compare::formats::{FormatVariant, LeaseList};
 use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::Format;
+use leasehold_text::duration::rounded_time;
 use leasehold_text::numbers::size_ratio;
 
 use crate::commands::compare::results::Comparison;
 use crate::commands::compare::times::time_table;
-use crate::output::{Table, count, decimal, paragraph, rounded_time};
+use crate::output::{Table, count, decimal, paragraph};
 
 const LISTS_NOTE: &str = "\
 The rows above encode from and decode to a batch, in which a lease refers to its

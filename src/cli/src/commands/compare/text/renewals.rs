@@ -4,9 +4,10 @@
 //! one line of them.
 
 use leasehold_compare::renewals::{DeltaSeries, RenewalComparison, SeriesError};
+use leasehold_text::duration::rounded_time;
 
 use crate::commands::compare::times::{describe_rounds, p99_text};
-use crate::output::{Table, count, decimal, paragraph, rounded_time, wrapped_text};
+use crate::output::{Table, count, decimal, paragraph, wrapped_text};
 
 pub(super) fn text(renewals: &RenewalComparison) -> String {
     let series = match &renewals.series {

@@ -3,6 +3,7 @@
 use leasehold_compare::overview::COMPACT_V2_NOTE;
 use leasehold_compare::steps::{StepSize, StepSizes};
 use leasehold_format::codec::Format;
+use leasehold_text::numbers::percent;
 use leasehold_text::table::widest_that_fits;
 
 use crate::output::{Table, count, decimal, wrapped_text};
@@ -69,12 +70,12 @@ fn line(sizes: &StepSizes, size: &StepSize) -> Line {
         .naive
         .checked_sub(sizes.compact())
         .filter(|total| *total > 0);
-    let percent = total.map(|total| 100.0 * size.saved() as f64 / total as f64);
+    let share = total.map(|total| 100.0 * size.saved() as f64 / total as f64);
     Line {
         name: format!("{number:>2} {}", size.step.name()),
         bytes: count(size.after as u64),
         saved: format!("{sign}{}", count(size.saved().unsigned_abs())),
-        share: percent.map_or("-".to_owned(), |percent| format!("{percent:.1} %")),
+        share: share.map_or("-".to_owned(), percent),
         without: count(size.without as u64),
         factor: decimal(size.without as f64 / sizes.compact() as f64, 2),
     }

@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use leasehold_metadata::reports::baseline::Comparison;
-use leasehold_metadata::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use leasehold_metadata::reports::baseline::elapsed::{change, describe_period};
 use leasehold_metadata::reports::baseline::spans::Figures;
+use leasehold_text::duration::elapsed_text;
 use maud::{Markup, Render};
 
 use crate::commands::sizes::baseline::text::{self, Cell, ESTIMATE_NOTE, TOTALS_HEADER};

@@ -4,9 +4,11 @@ use std::io::{self, Write};
 
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::reports::baseline::Comparison;
-use leasehold_metadata::reports::baseline::elapsed::{change, describe_period, elapsed_text};
+use leasehold_metadata::reports::baseline::elapsed::{change, describe_period};
 use leasehold_metadata::reports::baseline::run::RunTotals;
 use leasehold_metadata::reports::baseline::spans::Figures;
+use leasehold_text::csv;
+use leasehold_text::duration::elapsed_text;
 
 use crate::commands::sizes::peaks::size;
 use crate::output::marks::estimate_mark;
@@ -130,8 +132,6 @@ pub(crate) fn write_text(out: &mut impl Write, comparison: &Comparison) -> io::R
 
 /// Writes one line for each interval.
 pub(crate) fn write_csv(out: &mut impl Write, comparison: &Comparison) -> io::Result<()> {
-    let mut csv = csv::Writer::from_writer(out);
-    csv.write_record(CSV_HEADER.split(','))?;
     let cells = |run: Figures| {
         (
             run.totals.batches,
@@ -140,9 +140,9 @@ pub(crate) fn write_csv(out: &mut impl Write, comparison: &Comparison) -> io::Re
             run.is_estimate,
         )
     };
-    for interval in &comparison.intervals {
+    let rows = comparison.intervals.iter().map(|interval| {
         let (from, to) = (interval.from.millis(), interval.to.millis());
-        csv.serialize((from, to, cells(interval.baseline), cells(interval.current)))?;
-    }
-    csv.flush()
+        (from, to, cells(interval.baseline), cells(interval.current))
+    });
+    csv::write_csv(out, CSV_HEADER, rows)
 }
