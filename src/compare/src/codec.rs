@@ -236,12 +236,8 @@ impl CodecTimes {
         rounds: Option<u32>,
         on_progress: OnProgress<'_>,
     ) -> Self {
-        Self::measure_within(
-            batch,
-            codecs,
-            Budget::of(MEASURING_TIME, rounds),
-            on_progress,
-        )
+        let budget = Budget::of(MEASURING_TIME, rounds);
+        Self::measure_within(batch, codecs, budget, on_progress)
     }
 
     /// Measures as [`measure`](Self::measure) does, but with few rounds, for a process that has

@@ -74,7 +74,7 @@ pub struct ExchangeTimes {
 pub enum ExchangeError {
     /// The leases don't fit into packets.
     #[error("leases: {0}")]
-    Packet(#[source] PacketError),
+    Packet(#[from] PacketError),
     /// The distribution of the keys is invalid.
     #[error("requests: {0}")]
     Distribution(#[from] ZipfError),
@@ -98,10 +98,8 @@ pub fn compare_leases(
             name: lease.holder_name.clone(),
             id: lease.holder_id,
         };
-        by_holder
-            .entry(holder)
-            .or_default()
-            .push((lease.group, Some(lease)));
+        let changes = by_holder.entry(holder).or_default();
+        changes.push((lease.group, Some(lease)));
     }
     let mut messages = Vec::new();
     for (holder, leases) in by_holder {
@@ -123,9 +121,7 @@ pub fn compare_leases(
         let packets = messages.iter().map(|(_, message)| {
             let mut body = Vec::new();
             message.write(encoding.version, &mut body);
-            encoding
-                .packet(PacketKind::Leases, body)
-                .map_err(ExchangeError::Packet)
+            Ok(encoding.packet(PacketKind::Leases, body)?)
         });
         packets.collect()
     };
@@ -151,11 +147,8 @@ pub fn compare_requests(
     let ranks = Zipf::new(KEYS, ZIPF_EXPONENT)?;
     let request = |_| {
         let table = ObjectId::table(random.random_range(1..=TABLES));
-        (
-            table,
-            format!("user{}", random.sample(ranks)),
-            random.random_range(1..=4),
-        )
+        let key = format!("user{}", random.sample(ranks));
+        (table, key, random.random_range(1..=4))
     };
     let requests: Vec<_> = (0..REQUESTS).map(request).collect();
     let write = |encoding: PacketEncoding| {
@@ -174,11 +167,8 @@ pub fn compare_requests(
         let mut chunks = Vec::new();
         while !writer.is_empty() {
             for chunk in writer.poll_chunks(now, true) {
-                writer.on_delivery(
-                    now,
-                    chunk.node,
-                    Delivery::Replied(ChunkReply::new(chunk.rows, Vec::new())),
-                );
+                let reply = ChunkReply::new(chunk.rows, Vec::new());
+                writer.on_delivery(now, chunk.node, Delivery::Replied(reply));
                 chunks.push(chunk.encoded);
             }
         }
@@ -200,6 +190,7 @@ fn compare(
 ) -> Result<ExchangeTimes, ExchangeError> {
     let newest = SUPPORTED_VERSIONS.max;
     let (mut tasks, mut sizes) = (Vec::new(), Vec::new());
+    let mut largest = 0;
     for (version, level, locality) in [
         (0, CompressionLevel::None, Locality::Remote),
         (newest, CompressionLevel::None, Locality::Remote),
@@ -214,34 +205,21 @@ fn compare(
         };
         let messages = write(encoding)?;
         let stats = || messages.iter().map(|message| message.stats);
-        sizes.push((
-            encoding,
-            stats().map(|packet| packet.raw_bytes).sum(),
-            stats().map(|packet| packet.wire_bytes as usize).sum(),
-        ));
+        let raw_bytes = stats().map(|packet| packet.raw_bytes).sum();
+        let wire_bytes: usize = stats().map(|packet| packet.wire_bytes as usize).sum();
+        largest = largest.max(wire_bytes);
+        sizes.push((encoding, raw_bytes, wire_bytes));
         let read_all = move || -> Option<usize> {
-            messages
-                .iter()
-                .enumerate()
-                .map(|(index, message)| read(index, &message.bytes))
-                .sum()
+            let indexed = messages.iter().enumerate();
+            indexed.map(|(index, sent)| read(index, &sent.bytes)).sum()
         };
         if read_all() != Some(rows) {
             return Err(ExchangeError::LostRows(version));
         }
         tasks.extend([task(move || write(encoding)), task(read_all)]);
     }
-    let largest = sizes
-        .iter()
-        .map(|(_, _, wire_bytes)| *wire_bytes)
-        .max()
-        .unwrap_or(0);
-    let (mut next, rounds) = measure_in_order(
-        tasks,
-        largest,
-        Budget::of(MAX_MEASURING_TIME, rounds),
-        on_progress,
-    );
+    let budget = Budget::of(MAX_MEASURING_TIME, rounds);
+    let (mut next, rounds) = measure_in_order(tasks, largest, budget, on_progress);
     let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
         encoding,
         raw_bytes,

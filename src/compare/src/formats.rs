@@ -82,10 +82,8 @@ pub fn compared_codecs(batch: &LeaseBatch) -> Vec<Codec<'static>> {
 
 /// The codecs of all variants, and those with each [`LeaseList`].
 pub fn all_codecs(batch: &LeaseBatch) -> Vec<Codec<'_>> {
-    let mut codecs = Vec::new();
-    for variant in FormatVariant::all() {
-        codecs.push(variant.codec(batch));
-    }
+    let variants = FormatVariant::all().into_iter();
+    let mut codecs: Vec<_> = variants.map(|variant| variant.codec(batch)).collect();
     for list in LeaseList::ALL {
         codecs.extend(list.codecs(&Format::COMPARED, batch));
     }
@@ -110,20 +108,15 @@ fn plain_codec(format: Format, batch: &LeaseBatch) -> Codec<'static> {
     )
 }
 
-fn with_zstd(name: String, plain: Codec<'_>) -> Codec<'_> {
-    let Codec {
-        mut encode,
-        mut decode,
-        ..
-    } = plain;
+fn with_zstd(name: String, mut plain: Codec<'_>) -> Codec<'_> {
     Codec::new(
         name,
-        move |batch| Ok(zstd::bulk::compress(&encode(batch)?, ZSTD_LEVEL)?),
+        move |batch| Ok(zstd::bulk::compress(&(plain.encode)(batch)?, ZSTD_LEVEL)?),
         move |bytes| {
             let Ok(Some(size)) = get_frame_content_size(bytes) else {
                 return Err("the zstd frame does not state its size".into());
             };
-            decode(&zstd::bulk::decompress(bytes, size.try_into()?)?)
+            (plain.decode)(&zstd::bulk::decompress(bytes, size.try_into()?)?)
         },
     )
 }
@@ -172,17 +165,13 @@ impl LeaseList {
         };
         let mut codecs = Vec::new();
         for &format in formats {
-            let Codec {
-                mut encode,
-                mut decode,
-                ..
-            } = plain_codec(format, batch);
+            let mut plain = plain_codec(format, batch);
             let build_batch = Rc::clone(&build_batch);
             codecs.push(Codec::new(
                 self.codec_name(format),
-                move |_| encode(&build_batch()?),
+                move |_| (plain.encode)(&build_batch()?),
                 move |bytes| {
-                    let batch = decode(bytes)?;
+                    let batch = (plain.decode)(bytes)?;
                     match self {
                         Self::Borrowed => drop(black_box(batch.leases().collect::<Vec<_>>())),
                         Self::Owned => drop(black_box(batch.owned_leases().collect::<Vec<_>>())),

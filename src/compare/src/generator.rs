@@ -145,9 +145,8 @@ impl Generator {
 
     /// The age of the oldest leases.
     pub fn max_age(&self) -> Duration {
-        let own = self
-            .workload
-            .map_or(Shape::IGNITE.age, |workload| workload.config().age);
+        let named = self.workload.map(Workload::config);
+        let own = named.map_or(Shape::IGNITE.age, |config| config.age);
         self.age.unwrap_or(Duration::from_millis(own))
     }
 

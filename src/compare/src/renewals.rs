@@ -80,12 +80,8 @@ impl DeltaSeries {
                     task(|| delta_log.make_delta(batch.clone(), changed)),
                     task(|| delta_log.apply(frame)),
                 ];
-                let (mut next, rounds) = measure_in_order(
-                    tasks,
-                    frame.len(),
-                    Budget::of(MAX_SERIES_TIME, rounds),
-                    on_progress,
-                );
+                let budget = Budget::of(MAX_SERIES_TIME, rounds);
+                let (mut next, rounds) = measure_in_order(tasks, frame.len(), budget, on_progress);
                 (next(), next(), rounds)
             }
             None => Default::default(),

@@ -42,18 +42,16 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
             });
         }
     }
-    let warnings = [
-        times.rounds.busy_warning(),
-        times.rounds.page_fault_warning().map(str::to_owned),
-        cfg!(debug_assertions).then(|| DEBUG_WARNING.to_owned()),
-    ];
+    let mut warnings: Vec<_> = subject.warnings().collect();
+    warnings.extend(times.rounds.busy_warning());
+    warnings.extend(times.rounds.page_fault_warning().map(str::to_owned));
+    if cfg!(debug_assertions) {
+        warnings.push(DEBUG_WARNING.to_owned());
+    }
     Ok(Report {
         overview: Overview::new(subject, times),
         gaps: subject.gaps_text(),
-        warnings: subject
-            .warnings()
-            .chain(warnings.into_iter().flatten())
-            .collect(),
+        warnings,
     })
 }
 

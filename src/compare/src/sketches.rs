@@ -54,12 +54,8 @@ pub fn compare(
         tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
     }
     let json_bytes = transfers[0].write();
-    let (mut next, rounds) = measure_in_order(
-        tasks,
-        json_bytes,
-        Budget::of(MAX_SAMPLE_TIME, rounds),
-        on_progress,
-    );
+    let budget = Budget::of(MAX_SAMPLE_TIME, rounds);
+    let (mut next, rounds) = measure_in_order(tasks, json_bytes, budget, on_progress);
     Ok(transfers.map(|transfer| {
         let bytes = transfer.write();
         Entry {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::fmt::Display;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -104,6 +105,12 @@ pub struct Subject {
 #[error("{0}")]
 pub struct SubjectError(String);
 
+impl SubjectError {
+    fn new(name: &str, why: impl Display) -> Self {
+        Self(format!("{name}: {why}"))
+    }
+}
+
 impl Subject {
     /// A batch of your own. The report begins with its name.
     ///
@@ -111,7 +118,7 @@ impl Subject {
     /// If the batch has more than 4,000,000 leases, or if their names would take more than 256 MB
     /// in `naive`.
     pub fn new(name: &str, batch: LeaseBatch) -> Result<Self, SubjectError> {
-        Self::checked(name, batch).map_err(|error| SubjectError(format!("{name}: {error}")))
+        Self::checked(name, batch).map_err(|error| SubjectError::new(name, error))
     }
 
     /// A workload of `leasehold compare --workload`, such as `reference`, `steady` or `month`.
@@ -119,17 +126,14 @@ impl Subject {
     /// # Errors
     /// If no workload has this name. The error lists all names.
     pub fn workload(name: &str) -> Result<Self, SubjectError> {
-        let sample = name
-            .parse::<Sample>()
-            .map_err(|error| SubjectError(error.to_string()))?;
+        let sample = name.parse::<Sample>();
+        let sample = sample.map_err(|error| SubjectError(error.to_string()))?;
         let origin = match sample {
             REFERENCE => "generated and fitted to the sizes in IGNITE-23496",
             Sample::Live(_) => "from a simulated cluster",
             _ => "generated",
         };
-        let batch = sample
-            .batch()
-            .map_err(|error| SubjectError(format!("{name}: {error}")))?;
+        let batch = sample.batch().map_err(|why| SubjectError::new(name, why))?;
         Ok(Self {
             description: format!("The workload {name}, {origin}"),
             is_reference: sample == REFERENCE,
@@ -146,7 +150,7 @@ impl Subject {
         let aged = AgedSizes::of_generator(*generator);
         let batch = generator
             .generate()
-            .map_err(|error| SubjectError(format!("{name}: {error}")))?;
+            .map_err(|error| SubjectError::new(name, error))?;
         Ok(Self {
             generated_age: generator.age,
             aged,
@@ -167,12 +171,12 @@ impl Subject {
     /// limits of [`new`](Self::new) apply too.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
         let name = path.as_ref().display().to_string();
-        let failed = |error: &dyn Error| SubjectError(format!("{name}: {error}"));
-        let mut input = File::open(path).map_err(|error| failed(&error))?;
+        let mut input = File::open(path).map_err(|error| SubjectError::new(&name, error))?;
         let file = LeaseFile::read(&mut input, &ColumnNames::default(), MAX_FILE_BYTES);
-        let subject = Self::from_file(&name, file.map_err(|error| failed(&error))?)?;
+        let file = file.map_err(|error| SubjectError::new(&name, error))?;
+        let subject = Self::from_file(&name, file)?;
         match subject.doubt() {
-            Some(doubt) => Err(SubjectError(format!("{name}: {doubt}"))),
+            Some(doubt) => Err(SubjectError::new(&name, doubt)),
             None => Ok(subject),
         }
     }
@@ -192,7 +196,7 @@ impl Subject {
             }
             LeaseFile::Listing(listing) => Self::from_listing(name, Arc::new(listing), DEFAULT_AGE),
         };
-        subject.map_err(|error| SubjectError(format!("{name}: {error}")))
+        subject.map_err(|error| SubjectError::new(name, error))
     }
 
     fn from_stored(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
@@ -236,16 +240,14 @@ impl Subject {
             return Ok(self.clone());
         };
         Self::from_listing(&self.name, Arc::clone(file), age)
-            .map_err(|error| SubjectError(format!("{}: {error}", self.name)))
+            .map_err(|error| SubjectError::new(&self.name, error))
     }
 
     fn checked(name: &str, batch: LeaseBatch) -> Result<Self, Box<dyn Error>> {
         if batch.len() as u64 > MAX_LEASES {
-            let leases = count(batch.len() as u64);
-            let limit = count(MAX_LEASES);
-            return Err(
-                format!("{leases} leases are above the limit of a comparison, {limit}").into(),
-            );
+            let (leases, limit) = (count(batch.len() as u64), count(MAX_LEASES));
+            let why = format!("{leases} leases are above the limit of a comparison, {limit}");
+            return Err(why.into());
         }
         check_name_bytes(&batch)?;
         Ok(Self {
@@ -278,22 +280,15 @@ impl Subject {
     /// baselines have this checksum, so it must stay the same in all releases.
     #[doc(hidden)]
     pub fn checksum(&self) -> String {
-        let sum = self
-            .batch
-            .leases()
-            .map(lease_checksum)
-            .map(u64::from)
-            .sum::<u64>();
-        format!("{sum:x}")
+        let checksums = self.batch.leases().map(lease_checksum);
+        format!("{:x}", checksums.map(u64::from).sum::<u64>())
     }
 
     /// Replaces the first line of a report.
     #[doc(hidden)]
-    pub fn with_description(self, description: String) -> Self {
-        Self {
-            description,
-            ..self
-        }
+    pub fn with_description(mut self, description: String) -> Self {
+        self.description = description;
+        self
     }
 
     /// The first line of a report.
@@ -323,11 +318,9 @@ impl Subject {
 
     /// Says that the leases are those of a cluster whose import has assumed these ages.
     #[doc(hidden)]
-    pub fn imported_with(self, assumed_ages: Option<AssumedAges>) -> Self {
-        Self {
-            assumed_ages,
-            ..self
-        }
+    pub fn imported_with(mut self, assumed_ages: Option<AssumedAges>) -> Self {
+        self.assumed_ages = assumed_ages;
+        self
     }
 
     /// A sentence which says that the sizes depend on assumed ages, but not on which.
@@ -357,10 +350,7 @@ impl Subject {
     }
 
     fn listing_notes(&self) -> Vec<String> {
-        let mut notes = self
-            .listing()
-            .map(ListingSummary::notes)
-            .unwrap_or_default();
+        let mut notes = self.listing().map_or(Vec::new(), ListingSummary::notes);
         notes.extend(self.ages_note());
         if let Some(ages) = self.assumed_ages.filter(|_| self.without_starts.is_some()) {
             let age = short_duration(ages.max_age);
@@ -411,11 +401,8 @@ impl Subject {
                 parts.push(counted(number as u64, noun));
             }
         }
-        let names: BTreeSet<_> = self
-            .batch
-            .lease_counts()
-            .map(|(node, _)| node.name)
-            .collect();
+        let holders = self.batch.lease_counts();
+        let names: BTreeSet<_> = holders.map(|(node, _)| node.name).collect();
         parts.push(counted(names.len() as u64, "node"));
         let age = self.generated_age.filter(|age| !age.is_zero());
         parts.push(match (age, profile.granted_within_ms) {

@@ -143,10 +143,8 @@ compact+zstd  5,000,000  37× smaller  800 ms  2.0× slower  200 ms  4.5× faste
     fn largest_figures_fit_80_columns() {
         for bytes in [711_680_764, 100_000_000, 10] {
             let text = format_table("format", "naive", &rows(711_680_764, bytes));
-            assert!(
-                text.lines().all(|line| line.chars().count() <= 80),
-                "{text}"
-            );
+            let fits = text.lines().all(|line| line.chars().count() <= 80);
+            assert!(fits, "{text}");
         }
     }
 }

@@ -102,9 +102,8 @@ impl Difference {
     ) -> Option<Self> {
         let noise_of = |now: &Reading| {
             let of_now = now.noise * now.min.min(baseline.min);
-            of_now
-                .hypot(baseline.noise * baseline.min)
-                .max(MIN_NOISE * baseline.min)
+            let of_both = of_now.hypot(baseline.noise * baseline.min);
+            of_both.max(MIN_NOISE * baseline.min)
         };
         // Each reading proves that the codec takes no longer than this.
         let upper_bound = |now: &Reading| now.min + noise_of(now);
@@ -210,6 +209,7 @@ fn may_have_grown(baseline: f64, time: f64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::Finding::{Above, Incomparable, TooNoisy, Within};
     use super::*;
 
     /// A reading of an idle machine, whose median is 3 % above the fastest round.
@@ -253,14 +253,14 @@ mod tests {
             was_busy: None,
             ..slow
         };
-        assert_eq!(judge(&[slow; 3]), Finding::Above);
-        assert_eq!(judge(&[slow, slow, slow, idle(102.9)]), Finding::Within);
+        assert_eq!(judge(&[slow; 3]), Above);
+        assert_eq!(judge(&[slow, slow, slow, idle(102.9)]), Within);
         assert_eq!(
             judge(&[slow, slow, busy(105.0)]),
-            Finding::Incomparable(Obstacle::Busy)
+            Incomparable(Obstacle::Busy)
         );
-        assert_eq!(judge(&[slow, slow, unjudged]), Finding::TooNoisy);
-        assert_eq!(judge(&[slow, slow, noisy(105.0)]), Finding::TooNoisy);
+        assert_eq!(judge(&[slow, slow, unjudged]), TooNoisy);
+        assert_eq!(judge(&[slow, slow, noisy(105.0)]), TooNoisy);
     }
 
     #[test]
@@ -269,8 +269,8 @@ mod tests {
             min: 90.0,
             ..idle(100.0)
         };
-        assert_eq!(judge(lucky, &[idle(100.0); 3], "5"), Finding::TooNoisy);
-        assert_eq!(judge(lucky, &[idle(110.0); 3], "5"), Finding::Above);
+        assert_eq!(judge(lucky, &[idle(100.0); 3], "5"), TooNoisy);
+        assert_eq!(judge(lucky, &[idle(110.0); 3], "5"), Above);
     }
 
     #[test]
@@ -278,15 +278,15 @@ mod tests {
         for now in [50.0, 100.0, 200.0] {
             assert_eq!(
                 judge(idle(100.0), &[busy(now); 3], "5"),
-                Finding::Incomparable(Obstacle::Busy)
+                Incomparable(Obstacle::Busy)
             );
             assert_eq!(
                 judge(busy(100.0), &[idle(now); 3], "5"),
-                Finding::Incomparable(Obstacle::BusyBaseline)
+                Incomparable(Obstacle::BusyBaseline)
             );
         }
         let readings = [busy(150.0), idle(100.0)];
-        assert_eq!(judge(idle(100.0), &readings, "5"), Finding::Within);
+        assert_eq!(judge(idle(100.0), &readings, "5"), Within);
     }
 
     #[test]
@@ -294,12 +294,7 @@ mod tests {
         let judge = |now| judge(idle(100.0), &[idle(now); 3], "0");
         assert_eq!(
             [97.0, 99.0, 101.0, 103.0].map(judge),
-            [
-                Finding::Within,
-                Finding::TooNoisy,
-                Finding::TooNoisy,
-                Finding::Above
-            ]
+            [Within, TooNoisy, TooNoisy, Above]
         );
     }
 
@@ -309,8 +304,8 @@ mod tests {
             noise: 2.0,
             ..idle(min)
         };
-        assert_eq!(judge(idle(100.0), &[wild(10.0)], "5"), Finding::Within);
-        assert_eq!(judge(idle(100.0), &[wild(1000.0); 3], "5"), Finding::Above);
+        assert_eq!(judge(idle(100.0), &[wild(10.0)], "5"), Within);
+        assert_eq!(judge(idle(100.0), &[wild(1000.0); 3], "5"), Above);
     }
 
     #[test]

@@ -53,12 +53,9 @@ impl BatchDifferences {
     /// A sentence that names the codecs which the baseline lacks, if there are any.
     pub fn describe_missing(&self) -> Option<String> {
         let names = self.missing.join(", ");
-        (!names.is_empty()).then(|| {
-            format!(
-                "The baseline lacks {names}{}. Save a new one, or repeat its flags.",
-                self.place()
-            )
-        })
+        let place = self.place();
+        let advice = "Save a new one, or repeat its flags.";
+        (!names.is_empty()).then(|| format!("The baseline lacks {names}{place}. {advice}"))
     }
 }
 
@@ -113,14 +110,9 @@ impl Differences {
         let mut processes = vec![now];
         loop {
             differences.rows = self.compare(saved, &processes);
-            let is_open = differences
-                .rows
-                .iter()
-                .any(|row| row.is_worth_measuring_again(self.limit_of(row)));
-            let busy = processes
-                .iter()
-                .rev()
-                .take_while(|entries| was_busy(entries));
+            let mut rows = differences.rows.iter();
+            let is_open = rows.any(|row| row.is_worth_measuring_again(self.limit_of(row)));
+            let busy = processes.iter().rev().take_while(|now| was_busy(now));
             if !is_open || processes.len() == MAX_PROCESSES || busy.count() == MAX_BUSY_PROCESSES {
                 break;
             }
@@ -136,10 +128,8 @@ impl Differences {
         let main_names = FormatVariant::COMPARED.map(FormatVariant::name);
         let has_times = self.limits.is_none_or(|limits| limits.time.is_some());
         let is_other_processor = self.baseline.processor != processor();
-        let drifts: Vec<_> = processes
-            .iter()
-            .map(|now| Drift::between(saved, now))
-            .collect();
+        let drift_of = |now: &Vec<Entry>| Drift::between(saved, now);
+        let drifts: Vec<_> = processes.iter().map(drift_of).collect();
         let mut rows = Vec::new();
         for Entry { name, figures } in saved {
             let now: Vec<_> = processes
@@ -171,9 +161,8 @@ impl Differences {
                     .iter()
                     .map(|(figures, drift)| read(figures, *drift))
                     .collect();
-                if let Some(mut row) =
-                    Difference::of_time(name, figure, read(before, Drift::default()), &readings)
-                {
+                let before = read(before, Drift::default());
+                if let Some(mut row) = Difference::of_time(name, figure, before, &readings) {
                     if is_other_processor {
                         row.obstacle = Some(Obstacle::OtherProcessor);
                     }
@@ -270,7 +259,7 @@ impl Differences {
 /// Whether the machine was busy while a process measured any of these entries.
 fn was_busy(entries: &[Entry]) -> bool {
     let mut figures = entries.iter().flat_map(|entry| &entry.figures);
-    figures.any(|figures| figures.conditions.was_busy())
+    figures.any(|figures| figures.conditions.machine_was_busy == Some(true))
 }
 
 /// Says how many times were too noisy for their limit, and why. `None` if there are none.

@@ -67,12 +67,9 @@ impl Entry {
     /// The mean size and the times of a delta in each series, under its `delta_name`. If the
     /// deltas can't be made, there is one entry without figures.
     pub fn of_renewals(renewals: &RenewalComparison) -> Vec<Self> {
+        let name = |changed| delta_name(changed, renewals.snapshot_every);
         let Ok(series) = &renewals.series else {
-            let name = delta_name(0, renewals.snapshot_every);
-            return vec![Self {
-                name,
-                figures: None,
-            }];
+            return vec![Self::new(&name(0), None, Rounds::default())];
         };
         let entry = |series: &DeltaSeries| {
             let measured = Measurement {
@@ -80,8 +77,7 @@ impl Entry {
                 encode: series.make,
                 decode: series.apply,
             };
-            let name = delta_name(series.changed, renewals.snapshot_every);
-            Self::new(&name, Some(&measured), series.rounds)
+            Self::new(&name(series.changed), Some(&measured), series.rounds)
         };
         series.iter().map(entry).collect()
     }
@@ -112,10 +108,6 @@ impl Conditions {
                 median: rounds.median_fixed_work.as_secs_f64() * 1e6,
             }),
         }
-    }
-
-    pub(super) fn was_busy(self) -> bool {
-        self.machine_was_busy == Some(true)
     }
 }
 

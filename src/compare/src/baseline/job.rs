@@ -44,13 +44,9 @@ impl Job {
         let times = CodecTimes::measure(batch, codecs, self.rounds, &mut |_| {});
         let mut entries = Entry::of_codecs(&times);
         if let Some(deltas) = self.deltas {
-            let renewals = RenewalComparison::measure(
-                batch,
-                deltas.changed,
-                deltas.snapshot_every,
-                self.rounds,
-                &mut |_| {},
-            );
+            let (changed, every) = (deltas.changed, deltas.snapshot_every);
+            let renewals =
+                RenewalComparison::measure(batch, changed, every, self.rounds, &mut |_| {});
             entries.extend(Entry::of_renewals(&renewals));
         }
         let was_busy = times.rounds.was_busy().unwrap_or_else(is_machine_busy);

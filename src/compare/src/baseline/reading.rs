@@ -166,11 +166,8 @@ mod tests {
         ] {
             let now = entries(fixed_work, compact, others);
             let drift = Drift::between(&entries(100.0, 100.0, 100.0), &now);
-            assert_eq!(
-                (100.0 * drift.share).round(),
-                percent,
-                "{fixed_work} {others}"
-            );
+            let found = (100.0 * drift.share).round();
+            assert_eq!(found, percent, "{fixed_work} {others}");
         }
     }
 
@@ -206,10 +203,8 @@ mod tests {
             let drift =
                 Drift::between(&entries(100.0, 100.0, 100.0), &entries(speed, speed, speed));
             let reading = Reading::new(micros(speed, 1.1 * speed), conditions, drift);
-            assert_eq!(
-                [reading.min, 100.0 * reading.noise].map(f64::round),
-                [100.0, percent]
-            );
+            let found = [reading.min, 100.0 * reading.noise].map(f64::round);
+            assert_eq!(found, [100.0, percent]);
         }
     }
 }

@@ -125,17 +125,14 @@ impl Baseline {
         match (point, self.leases) {
             (Some(point), None) => {
                 let checksum = subject.checksum();
-                let results = self
-                    .results
-                    .iter()
-                    .filter(|result| match &result.leases_checksum {
+                let mut entries = Vec::new();
+                for result in &self.results {
+                    let is_of_subject = match &result.leases_checksum {
                         Some(saved) => *saved == checksum,
                         None => self.has_description_of(subject) && result.is_at(point, leases),
-                    });
-                let mut entries = Vec::new();
-                for result in results {
+                    };
                     // Two points can give the same batch.
-                    if Entry::find(&entries, &result.format).is_none() {
+                    if is_of_subject && Entry::find(&entries, &result.format).is_none() {
                         entries.push(result.entry(result.conditions));
                     }
                 }
