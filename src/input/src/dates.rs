@@ -123,11 +123,9 @@ fn parse_with(formats: &[&str], text: &str) -> Option<DateTime> {
 
 /// Returns the time, its precision, and the rest of the text.
 fn parse_time_of_day(text: &str) -> Option<(Time, Duration, &str)> {
-    let has_seconds = text
-        .split(':')
-        .nth(1)
-        .is_some_and(|minute| minute.len() == 2)
-        && text.split(':').nth(2).is_some();
+    let mut parts = text.split(':');
+    let has_seconds =
+        parts.nth(1).is_some_and(|minute| minute.len() == 2) && parts.next().is_some();
     let has_meridiem = matches!(
         text.as_bytes(),
         [.., b'a' | b'A' | b'p' | b'P', b'm' | b'M']

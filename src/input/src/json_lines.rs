@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Deserializer, Value};
 use thiserror::Error;
 
-use crate::characters::line_at;
 use crate::time::plausible_time;
 
 /// The largest number of leases that [`parse`] reads.
@@ -144,16 +143,14 @@ impl Parser<'_> {
         let lease = lease.map_err(|error| self.json_error(&error))?;
         if self.leases.len() as u64 == self.max_leases {
             let limit = count(self.max_leases);
-            return Err(self.error(format!(
-                "more than {limit} leases, the limit of this command"
-            )));
+            let why = format!("more than {limit} leases, the limit of this command");
+            return Err(self.error(why));
         }
         let group = lease.group;
         if let Some(first) = self.offsets.insert(group, self.offset()) {
             let first = line_at(self.text, first);
-            return Err(self.error(format!(
-                "group: {group} has a lease on line {first} already"
-            )));
+            let why = format!("group: {group} has a lease on line {first} already");
+            return Err(self.error(why));
         }
         self.leases.push(lease);
         self.advance(values.byte_offset());
@@ -170,11 +167,8 @@ impl Parser<'_> {
     }
 
     fn advance(&mut self, bytes: usize) {
-        self.rest = self
-            .rest
-            .get(bytes..)
-            .unwrap_or_default()
-            .trim_ascii_start();
+        let rest = self.rest.get(bytes..).unwrap_or_default();
+        self.rest = rest.trim_ascii_start();
     }
 
     fn offset(&self) -> usize {
@@ -205,6 +199,15 @@ impl Parser<'_> {
         column += before.take_while(|byte| **byte != b'\n').count();
         self.error(format!("column {column}: {message}"))
     }
+}
+
+/// The number of the line that has this byte, from 1. A line ends with LF, CR or both.
+fn line_at(text: &[u8], offset: usize) -> usize {
+    let ends_line = |index: &usize| match text.get(*index) {
+        Some(b'\r') => text.get(index + 1) != Some(&b'\n'),
+        byte => byte == Some(&b'\n'),
+    };
+    1 + (0..offset).filter(ends_line).count()
 }
 
 /// Names the wrong value in the object at the start of `text`, because serde's message does not

@@ -144,14 +144,11 @@ impl Fields {
                 if *delimiter == b'|' && self.len() > positions.len() + 1 {
                     self.cut_at_bars(line, positions);
                 }
-                Ok(())
             }
-            Layout::Aligned { names, is_padded } => self.cut_aligned(line, names, *is_padded),
-            Layout::Labelled { labels } => {
-                self.cut_labelled(line, labels);
-                Ok(())
-            }
+            Layout::Aligned { names, is_padded } => self.cut_aligned(line, names, *is_padded)?,
+            Layout::Labelled { labels } => self.cut_labelled(line, labels),
         }
+        Ok(())
     }
 
     /// Replaces the fields by those of a line of a CSV.
@@ -315,11 +312,7 @@ fn labelled_values(line: &str) -> impl Iterator<Item = (&str, &str)> {
         if !value.is_empty() {
             return Some((label, value));
         }
-        Some((
-            label,
-            words
-                .next_if(|word| !word.ends_with(':'))
-                .unwrap_or_default(),
-        ))
+        let value = words.next_if(|word| !word.ends_with(':'));
+        Some((label, value.unwrap_or_default()))
     })
 }

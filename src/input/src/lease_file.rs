@@ -96,11 +96,10 @@ impl LeaseFile {
         max_binary_bytes: u64,
     ) -> Result<Self, LeaseFileError> {
         let start = read_all(input.take(START_BYTES))?;
-        if let Some((_, advice)) = FOREIGN_FILES
-            .iter()
-            .find(|(magic, _)| start.starts_with(magic))
-        {
-            return Err(LeaseFileError::Foreign(advice));
+        for (magic, advice) in FOREIGN_FILES {
+            if start.starts_with(magic) {
+                return Err(LeaseFileError::Foreign(advice));
+            }
         }
         let text = read_all(to_utf8(start.as_slice()))?;
         let whole = start.as_slice().chain(input);
@@ -144,11 +143,8 @@ fn foreign_fields(text: &[u8]) -> Option<String> {
     if fields.len() < 2 || fields.contains_key("group") || fields.contains_key("holder_id") {
         return None;
     }
-    let names: Vec<_> = fields
-        .keys()
-        .take(MAX_LISTED)
-        .map(|name| shorten(name))
-        .collect();
+    let listed = fields.keys().take(MAX_LISTED);
+    let names: Vec<_> = listed.map(|name| shorten(name)).collect();
     Some(names.join(", "))
 }
 

@@ -7,13 +7,13 @@
 //! [`json_lines`] of `decode`, or the [`listing`] of another system. The names that the columns of
 //! a listing can have are in `listing/columns.rs`. [`key_list`] reads the keys of `hot --file`.
 //!
-//! These readers and `replay` share [`layout`], which finds the delimiter of a table, as well as
-//! [`line_reader`] and the parsers of [`dates`], of a point in [`time`] and of a [`whole_number`].
+//! These readers are built from [`line_reader`] and the parsers of [`dates`] and of a point in
+//! [`time`]. With `replay` they share [`layout`], which finds the delimiter of a table, and the
+//! parser of a [`whole_number`].
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-pub mod characters;
 pub mod dates;
 pub mod json_lines;
 pub mod key_list;

@@ -9,6 +9,7 @@ use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_text::duration;
 use leasehold_text::time::rfc3339;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use thiserror::Error;
 
 use crate::dates::parse_date;
 
@@ -48,19 +49,12 @@ impl PastTime {
 }
 
 /// A text that is no [`PastTime`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
+     Unix milliseconds in the years 2000 to 2099"
+)]
 pub struct InvalidTime;
-
-impl fmt::Display for InvalidTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
-             Unix milliseconds in the years 2000 to 2099",
-        )
-    }
-}
-
-impl std::error::Error for InvalidTime {}
 
 impl FromStr for PastTime {
     type Err = InvalidTime;
@@ -122,14 +116,11 @@ mod tests {
             ("2026-03-20T04:46-05:00", MINUTE),
             ("1774000000123", MINUTE + 40_123),
         ] {
-            let time = ClusterTime::from_millis(time);
-            assert_eq!(text.parse(), Ok(PastTime::At(time)), "{text}");
+            let time = PastTime::At(ClusterTime::from_millis(time));
+            assert_eq!(text.parse(), Ok(time), "{text}");
             // A command sends the printed form of a time to the HTTP API, so that form must parse
             // to the same time.
-            assert_eq!(
-                PastTime::At(time).to_string().parse(),
-                Ok(PastTime::At(time))
-            );
+            assert_eq!(time.to_string().parse(), Ok(time));
         }
         assert_eq!("90s".parse(), Ok(PastTime::Ago(Duration::from_secs(90))));
         for text in [

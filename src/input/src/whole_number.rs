@@ -11,9 +11,8 @@ pub fn parse(text: &str) -> Option<u64> {
 }
 
 fn parse_decimal(text: &str) -> Option<u64> {
-    if let Some((1..=3, decimals)) = text
-        .split_once('.')
-        .map(|(whole, rest)| (whole.len(), rest))
+    if let Some((whole, decimals)) = text.split_once('.')
+        && (1..=3).contains(&whole.len())
         && decimals.len() == 3
         && decimals.bytes().all(|byte| byte.is_ascii_digit())
     {

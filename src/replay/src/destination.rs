@@ -122,16 +122,12 @@ impl Destination {
                 Delivery::Unknown
             }
             Err(error) => {
-                return (
-                    Delivery::Failed,
-                    Some(ReplayError::Refused(name.clone(), error)),
-                );
+                let error = ReplayError::Refused(name.clone(), error);
+                return (Delivery::Failed, Some(error));
             }
         };
-        let compression = &self.in_flight_compression;
-        let stats = &self.in_flight_stats;
-        self.compression = self.compression.max(*compression);
-        self.sent.add(stats);
+        self.compression = self.compression.max(self.in_flight_compression);
+        self.sent.add(&self.in_flight_stats);
         (delivery, None)
     }
 }

@@ -12,6 +12,7 @@ use crate::records::{MAX_ROW_BYTES, Record, RecordReader};
 const HEADER: [&str; 3] = ["table", "key", "cost"];
 
 /// Parses a file that arrives in pieces, which can end anywhere.
+#[derive(Default)]
 pub(crate) struct RowParser {
     /// The start of the file, until it shows where the table begins.
     start: Vec<u8>,
@@ -32,14 +33,6 @@ struct Columns {
 }
 
 impl RowParser {
-    pub(crate) fn new() -> Self {
-        Self {
-            start: Vec::new(),
-            records: None,
-            columns: None,
-        }
-    }
-
     /// Calls `push` for each row that ends in `input`. An empty input is the end of the file.
     pub(crate) fn parse(
         &mut self,
@@ -131,10 +124,7 @@ fn find_table(start: &[u8], is_complete: bool) -> Option<(usize, u8)> {
             if HEADER.iter().all(has_column) {
                 return Some((length, delimiter));
             }
-            if names
-                .first()
-                .is_some_and(|table| parse_table(table).is_some())
-            {
+            if names.first().and_then(|table| parse_table(table)).is_some() {
                 return Some((0, delimiter));
             }
             first_delimiter.get_or_insert(delimiter);
@@ -212,10 +202,8 @@ impl Columns {
 
     fn check_field_count(self, record: &Record<'_>) -> Result<(), String> {
         let found = if record.len() < self.count {
-            format!(
-                "{}: is a separator or a closing quote missing?",
-                record.len()
-            )
+            let count = record.len();
+            format!("{count}: is a separator or a closing quote missing?")
         } else if record.fields().skip(self.count).all(str::is_empty) {
             return Ok(());
         } else {
@@ -267,7 +255,7 @@ mod tests {
     /// the result is the same however the input is cut into pieces.
     fn parse(text: &[u8]) -> Vec<String> {
         let [whole, others @ ..] = [usize::MAX, 1, 4, 5, 7].map(|size| {
-            let mut parser = RowParser::new();
+            let mut parser = RowParser::default();
             let mut rows = Vec::new();
             let result = text.chunks(size).chain([&[][..]]).try_for_each(|piece| {
                 parser.parse(piece, |table, key, cost| {
@@ -363,10 +351,8 @@ mod tests {
             (unclosed.as_bytes(), "the row has more than 131072 bytes"),
         ] {
             let rows = parse(&[b"1,\"a\nb\",1\r\n\r\n\n", row].concat());
-            assert!(
-                rows[1].starts_with(&format!("line 5: {expected}")),
-                "{rows:?}"
-            );
+            let expected = format!("line 5: {expected}");
+            assert!(rows[1].starts_with(&expected), "{rows:?}");
         }
     }
 }

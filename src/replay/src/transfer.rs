@@ -122,7 +122,7 @@ impl Transfer {
         on_event: &mut (dyn FnMut(Event) + Send),
     ) -> Result<Option<ReplayError>, ReplayError> {
         let mut pieces = read_in_background(file);
-        let mut parser = RowParser::new();
+        let mut parser = RowParser::default();
         let mut sending = JoinSet::new();
         let mut fetching = JoinSet::new();
         let mut ticks = tokio::time::interval(TICK);
@@ -260,16 +260,11 @@ impl Transfer {
         }
         let mut holders = Vec::new();
         for page in routes.pages {
-            let numbers: Vec<_> = page
-                .nodes
-                .iter()
-                .map(|name| self.nodes.iter().position(|node| node.name == *name))
-                .collect();
+            let number_of = |name| self.nodes.iter().position(|node| &node.name == name);
+            let numbers: Vec<_> = page.nodes.iter().map(number_of).collect();
             for (table, indexes) in page.tables {
-                let nodes = indexes
-                    .into_iter()
-                    .map(|index| *numbers.get(index? as usize)?);
-                holders.push((table, nodes.collect()));
+                let holder = |index: Option<u32>| *numbers.get(index? as usize)?;
+                holders.push((table, indexes.into_iter().map(holder).collect()));
             }
         }
         let encodings = self.nodes.iter().map(|node| node.encoding);

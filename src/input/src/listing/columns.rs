@@ -3,9 +3,9 @@
 use std::str::FromStr;
 
 use leasehold_format::model::ids::shorten;
+use thiserror::Error;
 
 use crate::layout::is_same_name;
-use thiserror::Error;
 
 /// The fields of the shortest row in a file without a header: table, partition and holder.
 pub(super) const MIN_FIELDS: usize = 3;
@@ -122,11 +122,8 @@ impl ColumnNames {
     fn candidates(&self, column: Column) -> impl Iterator<Item = &str> {
         let chosen = self.chosen(column);
         let is_free = |name: &&str| {
-            !self
-                .0
-                .iter()
-                .flatten()
-                .any(|other| is_same_name(other, name))
+            let mut taken = self.0.iter().flatten();
+            !taken.any(|other| is_same_name(other, name))
         };
         let known = column.known_names().iter().copied();
         let known = known.filter(move |name| chosen.is_none() && is_free(name));
@@ -158,22 +155,12 @@ impl ColumnNames {
         if let Some(why) = self.describe_missing(fields) {
             return Err(why);
         }
-        for name in positions
-            .0
-            .iter()
-            .flatten()
-            .filter_map(|index| fields.get(*index))
-        {
-            if fields
-                .iter()
-                .filter(|field| is_same_name(field, name))
-                .count()
-                > 1
-            {
-                return Err(format!(
-                    "two columns are named `{}`: rename one",
-                    shorten(name)
-                ));
+        let used = positions.0.iter().flatten();
+        for name in used.filter_map(|index| fields.get(*index)) {
+            let namesakes = fields.iter().filter(|field| is_same_name(field, name));
+            if namesakes.count() > 1 {
+                let name = shorten(name);
+                return Err(format!("two columns are named `{name}`: rename one"));
             }
         }
         Ok(Some(positions))
@@ -206,10 +193,8 @@ impl ColumnNames {
             return None;
         }
         let named = fields.iter().filter(|field| !field.is_empty());
-        let mut found: Vec<_> = named
-            .take(MAX_LISTED + 1)
-            .map(|field| shorten(field))
-            .collect();
+        let listed = named.take(MAX_LISTED + 1);
+        let mut found: Vec<_> = listed.map(|field| shorten(field)).collect();
         if let Some(last) = found.get_mut(MAX_LISTED) {
             "…".clone_into(last);
         }

@@ -40,12 +40,11 @@ impl Header {
     fn new(layout: Layout, positions: Positions, names: Vec<String>) -> Self {
         let last_named = names.iter().rposition(|name| !name.is_empty());
         let width = last_named.map_or(names.len(), |last| last + 1);
-        let is_qualifier = |name: &str| {
-            TABLE_QUALIFIERS
-                .iter()
-                .any(|known| is_same_name(known, name))
+        let is_qualifier = |index: &usize| {
+            let mut known = TABLE_QUALIFIERS.iter();
+            known.any(|known| is_same_name(known, &names[*index]))
         };
-        let qualifiers = (0..names.len()).filter(|index| is_qualifier(&names[*index]));
+        let qualifiers = (0..names.len()).filter(is_qualifier);
         Self {
             layout,
             positions,
@@ -87,13 +86,7 @@ impl Header {
 
     /// Whether the header could as well be a title, such as `Partition leader report`.
     pub(super) fn may_be_title(&self) -> bool {
-        matches!(
-            self.layout,
-            Layout::Aligned {
-                is_padded: false,
-                ..
-            }
-        )
+        matches!(self.layout, Layout::Aligned { is_padded, .. } if !is_padded)
     }
 }
 
@@ -145,23 +138,17 @@ impl<'a> HeaderParser<'a> {
         if let Some(line) = seen.iter().find(|line| line.joins_rows(MIN_FIELDS)) {
             return Err(line.error(UNCLOSED_QUOTE));
         }
-        let titles = seen
-            .iter()
-            .take(index)
-            .filter(|line| !line.is_empty())
-            .count();
-        Ok((header, titles as u64))
+        let titles = seen.iter().take(index).filter(|line| !line.is_empty());
+        Ok((header, titles.count() as u64))
     }
 
     /// The header that a line is. `None` unless it names the partition and the holder.
     pub(super) fn parse(&mut self, line: &Line) -> Result<Option<Header>, ListingError> {
         // This test is much faster than cutting the line in each layout, and few rows pass it.
         let has_any = |required: &Vec<&str>| {
-            words(&line.text).any(|word| {
-                required
-                    .iter()
-                    .any(|other| word.eq_ignore_ascii_case(other))
-            })
+            let is_required =
+                |word: &str| required.iter().any(|name| word.eq_ignore_ascii_case(name));
+            words(&line.text).any(is_required)
         };
         if !self.required_words.iter().all(has_any) {
             return Ok(None);
@@ -184,21 +171,15 @@ impl<'a> HeaderParser<'a> {
         let is_skipped = |line: &Line| {
             line.is_rule() || line.text.starts_with("sep=") || line.text.starts_with("```")
         };
-        let (index, line) = lines
-            .iter()
-            .enumerate()
-            .find(|(_, line)| !is_skipped(line))?;
-        let readings = self.fields.readings(&line.text);
+        let index = lines.iter().position(|line| !is_skipped(line))?;
+        let readings = self.fields.readings(&lines[index].text);
         let delimited = readings.filter(|(layout, _)| !layout.delimiters().is_empty());
         let headers = delimited.filter_map(|(layout, values)| {
             let is_number = |value: &String| value.starts_with(|c: char| c.is_ascii_digit());
             let positions =
                 Positions::in_order(values.len()).filter(|_| values.iter().any(is_number))?;
-            Some(Header::new(
-                layout,
-                positions,
-                vec![String::new(); values.len()],
-            ))
+            let names = vec![String::new(); values.len()];
+            Some(Header::new(layout, positions, names))
         });
         let widest = headers.min_by_key(|header| Reverse(header.width))?;
         self.columns.is_empty().then_some((widest, index))
@@ -220,21 +201,16 @@ impl<'a> HeaderParser<'a> {
             readings.into_iter().map(move |reading| (line, reading))
         });
         let attempts = attempts.map(|(line, (layout, names))| {
-            let known = names
-                .iter()
-                .filter(|name| self.columns.is_known(name))
-                .count();
+            let known = names.iter().filter(|name| self.columns.is_known(name));
             let filled = names.iter().filter(|name| !name.is_empty()).count();
-            let is_table = filled > 1
-                && matches!(
-                    layout,
-                    Layout::Delimited { .. }
-                        | Layout::Aligned {
-                            is_padded: true,
-                            ..
-                        }
-                );
-            ((is_table, known, filled.min(MIN_FIELDS)), line, names)
+            let has_columns = match layout {
+                Layout::Delimited { .. } => true,
+                Layout::Aligned { is_padded, .. } => is_padded,
+                Layout::Labelled { .. } => false,
+            };
+            let is_table = filled > 1 && has_columns;
+            let likeness = (is_table, known.count(), filled.min(MIN_FIELDS));
+            (likeness, line, names)
         });
         let attempts = attempts.filter(|(_, _, names)| names.iter().any(|name| !name.is_empty()));
         let best = attempts.min_by_key(|(likeness, ..)| Reverse(*likeness));

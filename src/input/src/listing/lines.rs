@@ -49,13 +49,8 @@ impl Line {
 
     /// Whether a stray quote has joined several rows with `width` fields, and would hide them.
     pub(super) fn joins_rows(&self, width: usize) -> bool {
-        self.text.contains('\n')
-            && self
-                .text
-                .lines()
-                .filter(|part| could_be_row(part, width))
-                .count()
-                > 1
+        let is_row = |part: &&str| could_be_row(part, width);
+        self.text.contains('\n') && self.text.lines().filter(is_row).count() > 1
     }
 
     pub(super) fn error(&self, why: impl Into<String>) -> ListingError {

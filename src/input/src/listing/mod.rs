@@ -189,12 +189,8 @@ fn to_entries(rows: &Rows) -> Vec<Entry> {
         row.start
             .or_else(|| Some(earlier(row.expiration?, interval.millis())))
     };
-    let now = rows
-        .rows
-        .iter()
-        .filter_map(known_start)
-        .max()
-        .unwrap_or(HybridTimestamp::from_time(ASSUMED_NOW));
+    let now = rows.rows.iter().filter_map(known_start).max();
+    let now = now.unwrap_or(HybridTimestamp::from_time(ASSUMED_NOW));
     let start_of = |row: &Row| known_start(row).unwrap_or(now);
 
     let without_expiration = rows.rows.iter().filter(|row| row.expiration.is_none());
@@ -203,18 +199,14 @@ fn to_entries(rows: &Rows) -> Vec<Entry> {
         Some((common, _)) if common >= latest_start => common,
         _ => latest_start.plus(interval),
     };
-    let entries = rows
-        .rows
-        .iter()
-        .zip(rows.groups())
-        .map(|(row, group)| Entry {
-            group,
-            start: start_of(row),
-            expiration: row.expiration.unwrap_or(common),
-            holder: row.holder,
-            has_start: row.start.is_some(),
-        });
-    entries.collect()
+    let entry = |(row, group): (&Row, GroupId)| Entry {
+        group,
+        start: start_of(row),
+        expiration: row.expiration.unwrap_or(common),
+        holder: row.holder,
+        has_start: row.start.is_some(),
+    };
+    rows.rows.iter().zip(rows.groups()).map(entry).collect()
 }
 
 /// Subtracts `millis` from a time, but stops at the smallest valid timestamp.

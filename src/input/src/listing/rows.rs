@@ -38,13 +38,6 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub(super) fn new(has_cluster_wide_ids: bool) -> Self {
-        Self {
-            has_cluster_wide_ids,
-            ..Self::default()
-        }
-    }
-
     pub(super) fn add(&mut self, line: u32, values: &Values<'_>) -> Result<(), String> {
         if self.rows.len() as u64 >= MAX_LEASES {
             return Err(format!(
@@ -53,9 +46,8 @@ impl Rows {
             ));
         }
         if is_null(values.partition) {
-            return Err(
-                "partition: it is empty or NULL: fill it in, or remove the line".to_owned(),
-            );
+            let why = "partition: it is empty or NULL: fill it in, or remove the line";
+            return Err(why.to_owned());
         }
         let partition = match parse_partition(values.partition) {
             Some(number) => Partition::Number(number),
@@ -115,10 +107,8 @@ impl Rows {
                      follower, mark it as `follower` in a column `role`",
                     earlier.line
                 );
-                return Err(ListingError::Line {
-                    number: row.line,
-                    why,
-                });
+                let number = row.line;
+                return Err(ListingError::Line { number, why });
             }
             is_kept[second as usize] = false;
         }
@@ -136,12 +126,8 @@ impl Rows {
         // A table keeps its number only if that is written in the normal way. Otherwise the tables
         // `07` and `7` would get the same id.
         let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
-        let ids: Vec<i32> = self
-            .tables
-            .iter()
-            .map(id)
-            .collect::<Option<_>>()
-            .unwrap_or_default();
+        let ids: Option<Vec<i32>> = self.tables.iter().map(id).collect();
+        let ids = ids.unwrap_or_default();
         let mut next_numbers = vec![None; self.tables.0.len()];
         for row in &self.rows {
             if matches!(row.partition, Partition::Name(_)) {
@@ -209,16 +195,14 @@ impl Names {
             return Err(format!("{column}: {UNCLOSED_QUOTE}"));
         }
         if name.contains(char::REPLACEMENT_CHARACTER) {
+            let name = shorten(name);
             return Err(format!(
-                "{column}: `{}` is not UTF-8: save the file as UTF-8",
-                shorten(name)
+                "{column}: `{name}` is not UTF-8: save the file as UTF-8"
             ));
         }
         if !name.is_empty() && !is_name(name) {
-            return Err(format!(
-                "{column}: found `{}`, but {NAME_RULES}",
-                shorten(name)
-            ));
+            let name = shorten(name);
+            return Err(format!("{column}: found `{name}`, but {NAME_RULES}"));
         }
         // macOS writes an accent as a character of its own.
         let name = if name.is_ascii() {
@@ -247,17 +231,10 @@ impl Names {
 
 /// A name in lower case and in the usual form of its characters, without a period at its end.
 fn simplify(name: &str) -> Cow<'_, str> {
-    if name
-        .bytes()
-        .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
-        && !name.ends_with('.')
-    {
+    let is_plain = |byte: u8| byte.is_ascii() && !byte.is_ascii_uppercase();
+    if name.bytes().all(is_plain) && !name.ends_with('.') {
         return Cow::Borrowed(name);
     }
-    Cow::Owned(
-        name.trim_end_matches('.')
-            .nfkc()
-            .flat_map(char::to_lowercase)
-            .collect(),
-    )
+    let normal = name.trim_end_matches('.').nfkc();
+    Cow::Owned(normal.flat_map(char::to_lowercase).collect())
 }

@@ -79,10 +79,12 @@ impl<'a> Scanner<'a> {
         let mut lines = Lines::new(input);
         let mut parser = HeaderParser::new(columns);
         let (header, titles) = parser.read_first(&mut lines)?;
+        let mut rows = Rows::default();
+        rows.has_cluster_wide_ids = header.calls(Column::Partition, &CLUSTER_WIDE_IDS);
         let mut scanner = Self {
             parser,
             fields: Fields::default(),
-            rows: Rows::new(header.calls(Column::Partition, &CLUSTER_WIDE_IDS)),
+            rows,
             first_header: header.clone(),
             header,
             left_out: LeftOut {
@@ -199,9 +201,8 @@ impl<'a> Scanner<'a> {
                 (true, true) => true,
                 (false, false) => false,
                 (false, true) if self.lacks_label(Column::Holder, text) => {
-                    return Kind::Misfit(
-                        "it is cut off before the holder: export the listing again".to_owned(),
-                    );
+                    let why = "it is cut off before the holder: export the listing again";
+                    return Kind::Misfit(why.to_owned());
                 }
                 _ => self.has_total_label(),
             };
@@ -342,18 +343,14 @@ impl<'a> Scanner<'a> {
     }
 
     fn has_total_label(&self) -> bool {
-        self.fields
-            .iter()
-            .find(|field| !field.is_empty())
-            .is_some_and(is_total)
+        let first = self.fields.iter().find(|field| !field.is_empty());
+        first.is_some_and(is_total)
     }
 }
 
 fn value<'a>(header: &Header, fields: &'a Fields, column: Column) -> &'a str {
-    header
-        .positions
-        .of(column)
-        .map_or("", |index| fields.get(index))
+    let position = header.positions.of(column);
+    position.map_or("", |index| fields.get(index))
 }
 
 fn is_number(text: &str) -> bool {

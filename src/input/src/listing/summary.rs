@@ -42,11 +42,8 @@ impl ListingSummary {
     /// Empty for a plain CSV, where there is nothing to say.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if self
-            .columns
-            .iter()
-            .any(|(ours, theirs)| !is_same_name(ours, theirs))
-        {
+        let mut columns = self.columns.iter();
+        if columns.any(|(ours, theirs)| !is_same_name(ours, theirs)) {
             let used = Column::ALL.into_iter().filter_map(|column| {
                 let name = shorten(self.columns.get(column.name())?);
                 Some(format!("`{name}` as the {}", column.name()))
@@ -76,10 +73,8 @@ impl ListingSummary {
             ));
         } else if total > 0 {
             let parts = parts.into_iter().filter(|(number, _)| *number > 0);
-            notes.push(format!(
-                "Left out {}.",
-                join_with_and(parts.map(|(_, text)| text).collect())
-            ));
+            let parts = join_with_and(parts.map(|(_, text)| text).collect());
+            notes.push(format!("Left out {parts}."));
         }
         if let Some(unit) = self.start_unit {
             let unit = match unit.as_secs() {

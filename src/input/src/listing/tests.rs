@@ -1,4 +1,3 @@
-use std::fmt::Write;
 use std::io::{self, Read};
 
 use crate::listing::*;
@@ -20,22 +19,16 @@ fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
 
 fn groups(text: &str) -> Vec<String> {
     let batch = parse(text.as_bytes()).unwrap();
-    batch
-        .leases()
-        .map(|lease| lease.group.to_string())
-        .collect()
+    let groups = batch.leases().map(|lease| lease.group.to_string());
+    groups.collect()
 }
 
 /// The leases in the form `table/partition holder`, separated by commas.
 fn leases(listing: &Listing) -> String {
     let batch = listing.to_batch(Duration::ZERO).unwrap();
     let leases = batch.leases().map(|lease| {
-        format!(
-            "{}/{} {}",
-            lease.group.object(),
-            lease.group.partition(),
-            lease.holder_name
-        )
+        let (table, partition) = (lease.group.object(), lease.group.partition());
+        format!("{table}/{partition} {}", lease.holder_name)
     });
     leases.collect::<Vec<_>>().join(", ")
 }
@@ -251,10 +244,8 @@ fn table_may_be_called_like_a_total_or_a_column() {
         ("x,0,a\ntotal,3,a", "0/0 a, 1/3 a"),
         ("table,0,holder\npartition,1,node", "0/0 holder, 1/1 node"),
     ] {
-        assert_eq!(
-            leases(&listing(&format!("table,partition,holder\n{text}"))),
-            expected
-        );
+        let text = format!("table,partition,holder\n{text}");
+        assert_eq!(leases(&listing(&text)), expected);
     }
 }
 
@@ -366,36 +357,21 @@ fn times_have_several_forms() {
         let error = starts(&[text]).unwrap_err();
         assert!(error.contains("expected a time"), "{error}");
     }
-    assert!(
-        starts(&["1.77399E+12"])
-            .unwrap_err()
-            .contains("has lost digits")
-    );
+    let error = starts(&["1.77399E+12"]).unwrap_err();
+    assert!(error.contains("has lost digits"));
 }
 
 #[test]
 fn one_clear_date_decides_the_order_of_the_others() {
-    let april = starts(&[
-        "2026-04-03 09:30:07",
-        "2026-04-20 09:30:07",
-        "2026-04-05 09:30:07",
-    ]);
-    assert_eq!(
-        starts(&[
-            "03/04/2026 09:30:07",
-            "20/04/2026 09:30:07",
-            "05/04/2026 09:30:07"
-        ]),
-        april
-    );
-    assert_eq!(
-        starts(&[
-            "4/3/2026 09:30:07",
-            "4/20/2026 09:30:07",
-            "4/5/2026 09:30:07"
-        ]),
-        april
-    );
+    let at_half_past_nine = |dates: [&str; 3]| {
+        let times = dates.map(|date| format!("{date} 09:30:07"));
+        starts(&times.each_ref().map(String::as_str))
+    };
+    let april = at_half_past_nine(["2026-04-03", "2026-04-20", "2026-04-05"]);
+    let day_first = ["03/04/2026", "20/04/2026", "05/04/2026"];
+    assert_eq!(at_half_past_nine(day_first), april);
+    let month_first = ["4/3/2026", "4/20/2026", "4/5/2026"];
+    assert_eq!(at_half_past_nine(month_first), april);
     assert_eq!(
         starts(&["04/04/2026 09:30:07"]),
         starts(&["2026-04-04 09:30:07"])
@@ -415,60 +391,32 @@ fn one_clear_date_decides_the_order_of_the_others() {
 #[test]
 fn lost_part_of_a_start_is_random() {
     const MIDNIGHT: u64 = 1_773_964_800_000;
-    let times = |count: u64, format: fn(u64) -> String| (0..count).map(format).collect::<Vec<_>>();
-    for (texts, step_ms, unit_ms) in [
-        (
-            times(3, |n| format!("2026-03-20 00:{n:02}")),
-            60_000,
-            60_000,
-        ),
-        (
-            times(3, |n| format!("2026-03-{}", 20 + n)),
-            86_400_000,
-            86_400_000,
-        ),
-        (
-            times(20, |n| format!("2026-03-20 00:{n:02}:00")),
-            60_000,
-            60_000,
-        ),
-        (
-            times(20, |n| format!("2026-03-20 {n:02}:00")),
-            3_600_000,
-            3_600_000,
-        ),
-        (
-            times(20, |n| (MIDNIGHT + 120_000 * n).to_string()),
-            120_000,
-            60_000,
-        ),
-        (
-            times(20, |n| format!("2026-03-20 00:00:{n:02}")),
-            1_000,
-            1_000,
-        ),
-        (
-            times(20, |n| (MIDNIGHT / 1_000 + n).to_string()),
-            1_000,
-            1_000,
-        ),
-        // These are exact, or may be.
-        (times(19, |n| format!("2026-03-20 00:{n:02}:00")), 60_000, 1),
-        (
-            times(20, |n| format!("2026-03-20 00:00:{n:02}.001")),
-            1_000,
-            2,
-        ),
-        (times(20, |_| "2026-03-20 00:00:00".to_owned()), 0, 1),
-    ] {
+    const SECOND: u64 = 1_000;
+    const MINUTE: u64 = 60 * SECOND;
+    const HOUR: u64 = 60 * MINUTE;
+    const DAY: u64 = 24 * HOUR;
+    let check = |count: u64, step_ms: u64, unit_ms: u64, format: fn(u64) -> String| {
+        let texts: Vec<_> = (0..count).map(format).collect();
         let starts = starts(&texts.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
-        let added = starts
-            .iter()
-            .zip(0..)
-            .map(|(start, n)| start - MIDNIGHT - n * step_ms);
-        let most = added.max().unwrap();
+        let added = (0..)
+            .zip(starts)
+            .map(|(n, start)| start - MIDNIGHT - n * step_ms);
+        let most: u64 = added.max().unwrap();
         assert!((unit_ms / 4..unit_ms).contains(&most), "{texts:?}: {most}");
-    }
+    };
+    check(3, MINUTE, MINUTE, |n| format!("2026-03-20 00:{n:02}"));
+    check(3, DAY, DAY, |n| format!("2026-03-{}", 20 + n));
+    check(20, MINUTE, MINUTE, |n| format!("2026-03-20 00:{n:02}:00"));
+    check(20, HOUR, HOUR, |n| format!("2026-03-20 {n:02}:00"));
+    check(20, 2 * MINUTE, MINUTE, |n| {
+        (MIDNIGHT + 120_000 * n).to_string()
+    });
+    check(20, SECOND, SECOND, |n| format!("2026-03-20 00:00:{n:02}"));
+    check(20, SECOND, SECOND, |n| (MIDNIGHT / 1_000 + n).to_string());
+    // These are exact, or may be.
+    check(19, MINUTE, 1, |n| format!("2026-03-20 00:{n:02}:00"));
+    check(20, SECOND, 2, |n| format!("2026-03-20 00:00:{n:02}.001"));
+    check(20, 0, 1, |_| "2026-03-20 00:00:00".to_owned());
 }
 
 #[test]
@@ -476,19 +424,12 @@ fn start_that_was_cut_stays_before_its_expiration() {
     let mut text = String::new();
     for partition in 0..30 {
         let expiration = ["09:30", "09:30:01"][partition % 2];
-        writeln!(
-            text,
-            "1,{partition},a,2026-03-20 09:30,2026-03-20 {expiration}"
-        )
-        .unwrap();
+        text += &format!("1,{partition},a,2026-03-20 09:30,2026-03-20 {expiration}\n");
     }
     let batch = parse(text.as_bytes()).unwrap();
     assert!(batch.leases().all(|lease| lease.start < lease.expiration));
-    assert!(
-        batch
-            .leases()
-            .any(|lease| lease.start.physical() % 60_000 > 30_000)
-    );
+    let mut starts = batch.leases().map(|lease| lease.start.physical());
+    assert!(starts.any(|start| start % 60_000 > 30_000));
 }
 
 #[test]
@@ -523,12 +464,9 @@ fn missing_expiration_is_the_common_one() {
 
 #[test]
 fn named_tables_do_not_collide_with_numbers() {
-    let batch = parse(b"orders,0,a,@01,@02\n0,0,b,@01,@02\norders,1,a,@01,@02").unwrap();
-    let groups: Vec<_> = batch
-        .leases()
-        .map(|lease| lease.group.to_string())
-        .collect();
-    assert_eq!(groups, ["table/0/0", "table/1/0", "table/0/1"]);
+    let text = "orders,0,a,@01,@02\n0,0,b,@01,@02\norders,1,a,@01,@02";
+    assert_eq!(groups(text), ["table/0/0", "table/1/0", "table/0/1"]);
+    let batch = parse(text.as_bytes()).unwrap();
     assert_eq!(batch.dictionary().nodes().len(), 2);
 }
 
@@ -686,10 +624,8 @@ fn endless_line_or_quote_is_refused_at_its_limit() {
         ("1,0,\"", b'\n', "line 1, a quote"),
     ] {
         let mut input = io::BufReader::new(start.as_bytes().chain(io::repeat(byte)));
-        let error = Listing::read(&mut input, &ColumnNames::default())
-            .unwrap_err()
-            .to_string();
-        assert!(error.starts_with(expected), "{error}");
+        let error = Listing::read(&mut input, &ColumnNames::default()).unwrap_err();
+        assert!(error.to_string().starts_with(expected), "{error}");
     }
 }
 

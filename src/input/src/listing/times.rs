@@ -88,11 +88,8 @@ impl TimeReader {
             } else {
                 &mut self.expirations
             };
-            spelling.precision = Some(
-                spelling
-                    .precision
-                    .map_or(date.precision, |finest| finest.min(date.precision)),
-            );
+            let finest = spelling.precision.get_or_insert(date.precision);
+            *finest = date.precision.min(*finest);
             spelling.has_clear_time = spelling.has_clear_time || !may_be_date(text);
             to_timestamp(date).ok_or(EXPECTED)
         });
@@ -155,10 +152,8 @@ impl TimeReader {
                      number is the day. Write the dates like 2026-03-20",
                     date.column.name()
                 );
-                return Err(ListingError::Line {
-                    number: row.line,
-                    why,
-                });
+                let number = row.line;
+                return Err(ListingError::Line { number, why });
             }
             if date.column == Column::Start {
                 row.start = time;
@@ -179,10 +174,8 @@ impl TimeReader {
         {
             return Err(ListingError::DatesOrSeconds(column.name()));
         }
-        match rows
-            .iter()
-            .find(|row| row.expiration.is_some() && row.expiration < row.start)
-        {
+        let is_reversed = |row: &&Row| row.expiration.is_some() && row.expiration < row.start;
+        match rows.iter().find(is_reversed) {
             Some(row) => Err(ListingError::Line {
                 number: row.line,
                 why: "expiration: it is before the start: check the order of the columns"
@@ -226,11 +219,9 @@ fn to_timestamp(date: DateTime) -> Option<HybridTimestamp> {
 /// describes.
 fn parse_number(text: &str) -> Option<DateTime> {
     let (mantissa, exponent) = text.split_at(text.find(['E', 'e']).unwrap_or(text.len()));
-    if !mantissa
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || byte == b'.')
-        || (!exponent.is_empty() && mantissa.len() <= DIGITS_OF_SECONDS)
-    {
+    let is_decimal = |byte: u8| byte.is_ascii_digit() || byte == b'.';
+    let has_lost_digits = !exponent.is_empty() && mantissa.len() <= DIGITS_OF_SECONDS;
+    if !mantissa.bytes().all(is_decimal) || has_lost_digits {
         return None;
     }
     let number: f64 = text.parse().ok()?;
@@ -238,10 +229,8 @@ fn parse_number(text: &str) -> Option<DateTime> {
         .into_iter()
         .find_map(|to_millis| round(number * to_millis));
     if let Some(time) = unix_time {
-        return Some(DateTime {
-            time,
-            precision: Duration::ZERO,
-        });
+        let precision = Duration::ZERO;
+        return Some(DateTime { time, precision });
     }
     let [day, ..] = UNITS;
     if let Some(time) = round((number - SPREADSHEET_DAY_OF_1970) * day.millis() as f64) {
