@@ -85,20 +85,17 @@ impl NewDataDirectory {
     pub fn create_store(&self) -> Result<SledStore, StoreError> {
         // A signal has to wait, because sled would create the removed directories again.
         let _temporaries = Temporaries::lock();
-        SledStore::open(self.store(), SledOptions::create_if_missing())
-    }
-
-    /// Path for the new store.
-    fn store(&self) -> PathBuf {
-        store_path(self.temp_directory.path())
+        let store = store_path(self.temp_directory.path());
+        SledStore::open(store, SledOptions::create_if_missing())
     }
 
     /// Gives the store its final name and syncs the directory.
     pub fn finish(self, warn: impl FnOnce(String)) -> Result<(), PathError> {
         let failed = |error| PathError::directory(&self.data, error);
         // The store has the contents of a backup or a dump, which other users can't read either.
-        close_store_to_other_users(self.temp_directory.path(), &self.data, warn);
-        rename_closed_store(&self.store(), &store_path(&self.data)).map_err(failed)?;
+        let temporary = self.temp_directory.path();
+        close_store_to_other_users(temporary, &self.data, warn);
+        rename_closed_store(&store_path(temporary), &store_path(&self.data)).map_err(failed)?;
         give_to_owner_of_parent(&store_path(&self.data));
         drop(self.temp_directory);
         sync_directory(&self.data).map_err(failed)

@@ -74,14 +74,9 @@ impl DriverLaunch<'_> {
     /// Stores the settings that have changed, and reads the leases. May block.
     pub fn start(&self, open: &OpenStore) -> Result<Started, LaunchError> {
         let store = &*open.store;
-        start_driver(
-            store,
-            store.is_shared(),
-            self.settings,
-            self.cluster_id,
-            &SystemEnvironment,
-        )
-        .map_err(|error| LaunchError::of_store(open, error))
+        let (settings, id) = (self.settings, self.cluster_id);
+        start_driver(store, store.is_shared(), settings, id, &SystemEnvironment)
+            .map_err(|error| LaunchError::of_store(open, error))
     }
 
     /// Creates the state machine of a driver on the machine `host`, which offers these `versions`

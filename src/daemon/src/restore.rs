@@ -221,14 +221,12 @@ impl<'a> ContentsCheck<'a> {
 
     /// Adds the next key of the backup, whose revision is `revision`.
     pub fn add(&mut self, revision: Revision, entry: &Entry) {
+        let is_below = |prefix: &[u8]| entry.key.starts_with(prefix);
         if *entry.key == *BATCH_KEY {
             self.leases = vec![Some(entry.clone())];
-        } else if entry.key.starts_with(DELTA_PREFIX) {
+        } else if is_below(DELTA_PREFIX) {
             self.leases.push(Some(entry.clone()));
-        } else if !HISTORY_PREFIXES
-            .iter()
-            .any(|prefix| entry.key.starts_with(prefix))
-        {
+        } else if !HISTORY_PREFIXES.into_iter().any(is_below) {
             self.state.push(entry.clone());
         }
         self.copied.revision = revision;

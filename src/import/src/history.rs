@@ -136,10 +136,8 @@ impl History {
         })?;
         // The first batch has no predecessor. It is compared with itself, so its size record names
         // no cause.
-        let previous = self
-            .batches
-            .as_ref()
-            .map_or(&batch, |batches| &batches.leases);
+        let earlier = self.batches.as_ref();
+        let previous = earlier.map_or(&batch, |batches| &batches.leases);
         let mut tables = TableChanges::default();
         let (cause, prolonged_until) =
             find_cause(previous, &batch, &mut self.new_groups, &mut tables);
@@ -155,12 +153,9 @@ impl History {
         }
         size_record.set_formats(self.sizes.estimate(&batch, cause.changed()));
         let normalized = batch.clone().normalized();
+        let snapshot_every = StorageFormat::default().snapshot_every;
         let deltas = match &self.deltas {
-            Some(log) => log.after(
-                &normalized,
-                revision,
-                StorageFormat::default().snapshot_every,
-            ),
+            Some(log) => log.after(&normalized, revision, snapshot_every),
             None => UnstoredLog::new(&normalized, revision),
         };
         size_record.set_delta_position(deltas.position());
@@ -200,10 +195,8 @@ impl History {
     }
 
     fn heartbeat(&self) -> Entry {
-        let first = self
-            .batches
-            .as_ref()
-            .map_or(0, |batches| batches.first.revision);
+        let batches = self.batches.as_ref();
+        let first = batches.map_or(0, |batches| batches.first.revision);
         Entry {
             create_revision: first,
             version: self.revision - first + 1,
@@ -221,11 +214,8 @@ impl ImportedBatches {
     /// Estimates the lease interval as the time from the write of a renewal to its new expiration.
     /// This takes the median of all renewals, so that a few slow writes don't change the result.
     pub(crate) fn lease_interval(&self) -> Option<Duration> {
-        let intervals = self
-            .intervals
-            .iter()
-            .map(|(interval, count)| (*interval, *count));
-        percentile_of_counts(intervals, 50).filter(|median| !median.is_zero())
+        let counts = self.intervals.iter().map(|(time, count)| (*time, *count));
+        percentile_of_counts(counts, 50).filter(|median| !median.is_zero())
     }
 }
 

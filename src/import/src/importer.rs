@@ -18,6 +18,7 @@ use leasehold_metastorage::store::StoreError;
 use leasehold_scenario::load_scenario;
 use leasehold_stores::sled::SledStore;
 use leasehold_text::numbers::counted;
+use tokio::runtime::Builder;
 
 use crate::error::{ImportError, input_error};
 use crate::history::ImportedBatches;
@@ -86,11 +87,8 @@ impl<'a> Importer<'a> {
     #[doc(hidden)]
     pub fn read_cluster(&mut self, api: &RestApi) -> Result<(), ImportError> {
         self.writer.name = api.url.to_string();
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime
-            .enable_all()
-            .build()
-            .map_err(|why| self.writer.error(why))?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|why| self.writer.error(why))?;
         let cluster = runtime.block_on(api.read(|warning| self.writer.warn(warning)));
         // Dropping the runtime would wait for a lookup of the host name, which can outlast the
         // time-out.
@@ -158,12 +156,7 @@ impl<'a> Importer<'a> {
     /// If there was no batch, the dump is not of the running cluster, or the store can't be
     /// written.
     pub fn finish(mut self) -> Result<Summary, ImportError> {
-        let Self {
-            mut writer,
-            mut dump,
-            mut running,
-            ..
-        } = self;
+        let (mut writer, mut dump, mut running) = (self.writer, self.dump, self.running);
         writer.report_omitted_warnings();
         let has_dump = dump.counts.lines > 0;
         if let Some(cluster) = running.as_mut().filter(|_| !has_dump) {
@@ -202,15 +195,11 @@ impl<'a> Importer<'a> {
         record.assumed_ages = self.assumed_ages;
         let catalog = Catalog::new(record);
         swap_record(self.store, None, &catalog)?;
-        let warnings = [dump.describe_doubts(), stale]
-            .into_iter()
-            .chain(simulation_warnings(
-                self.store,
-                &catalog,
-                batches.last.leases,
-            ))
-            .chain([dump.describe_unknown_periods()]);
-        for warning in warnings.flatten() {
+        let [gaps, misnamed, unusable] =
+            simulation_warnings(self.store, &catalog, batches.last.leases);
+        let (doubts, unknown) = (dump.describe_doubts(), dump.describe_unknown_periods());
+        let warnings = [doubts, stale, gaps, misnamed, unusable, unknown];
+        for warning in warnings.into_iter().flatten() {
             writer.warnings += 1;
             (writer.on_warning)(&warning);
         }

@@ -29,12 +29,9 @@ pub(crate) fn derive_shape<'a>(
     ignite: IgniteCluster,
 ) -> (ClusterRecord, Settings) {
     let dictionary = batch.dictionary();
-    nodes.extend(
-        assignments
-            .values()
-            .flat_map(|assignment| assignment.stable.iter())
-            .map(|replica| &replica.name),
-    );
+    for assignment in assignments.values() {
+        nodes.extend(assignment.stable.iter().map(|replica| &replica.name));
+    }
     for row in batch.rows() {
         nodes.insert(dictionary.node(row.holder()).1);
         nodes.extend(row.candidate().map(|candidate| dictionary.name(candidate)));
@@ -60,10 +57,8 @@ pub(crate) fn derive_shape<'a>(
         (GroupKind::Zone, "zones", "zone-partitions"),
     ] {
         let count = record.tables.count(kind);
-        let partitions = record
-            .tables
-            .of_kind(kind)
-            .map(|(_, partitions)| u64::from(partitions));
+        let objects = record.tables.of_kind(kind);
+        let partitions = objects.map(|(_, partitions)| u64::from(partitions));
         settings.set(name, count, Origin::Stored);
         if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
             settings.set(size, mean, Origin::Stored);
@@ -96,21 +91,16 @@ fn leased_objects(batch: &LeaseBatch) -> Objects {
     // The leases are sorted, so the last insert for a table or zone comes from its highest
     // partition.
     for group in batch.rows().iter().map(Row::group) {
-        objects.insert(
-            (group.kind(), group.object()),
-            group.partition().saturating_add(1),
-        );
+        let partitions = group.partition().saturating_add(1);
+        objects.insert((group.kind(), group.object()), partitions);
     }
     objects
 }
 
 fn most_common_voters(assignments: &Assignments) -> Option<usize> {
     let voters = assignments.values().map(|assignment| {
-        assignment
-            .stable
-            .iter()
-            .filter(|replica| replica.is_voter)
-            .count()
+        let replicas = assignment.stable.iter();
+        replicas.filter(|replica| replica.is_voter).count()
     });
     most_frequent(voters).map(|(voters, _)| voters)
 }

@@ -60,10 +60,9 @@ impl LeaseSettings {
         let mut fields = self.fields().into_iter();
         if let Some((name, range, field)) = fields.find(|(name, ..)| name.as_bytes() == key) {
             // The first byte of the value is its type, and 5 stands for Java's `long`.
-            let bytes = value
-                .strip_prefix(&[5])
-                .and_then(|bytes| bytes.try_into().ok());
+            let bytes = value.strip_prefix(&[5]);
             *field = bytes
+                .and_then(|bytes| bytes.try_into().ok())
                 .map(u64::from_le_bytes)
                 .filter(|number| range.contains(number))
                 .map(Duration::from_millis);
@@ -77,11 +76,9 @@ impl LeaseSettings {
     /// a dump.
     pub(crate) fn timings(&self, estimate: Option<Duration>) -> Timings {
         let default = Timings::default();
+        let lease_interval = self.lease_interval.or(estimate);
         Timings {
-            lease_interval: self
-                .lease_interval
-                .or(estimate)
-                .unwrap_or(default.lease_interval),
+            lease_interval: lease_interval.unwrap_or(default.lease_interval),
             max_skew: self.max_skew.unwrap_or(default.max_skew),
             acceptance_limit: self.acceptance_limit.unwrap_or(default.acceptance_limit),
             ..default

@@ -95,10 +95,8 @@ impl DumpReader {
         let mut line = Vec::new();
         loop {
             line.clear();
-            let read = input
-                .by_ref()
-                .take(MAX_LINE_BYTES + 1)
-                .read_until(b'\n', &mut line);
+            let mut limited = input.by_ref().take(MAX_LINE_BYTES + 1);
+            let read = limited.read_until(b'\n', &mut line);
             if read.map_err(|error| input_error(writer.name.clone(), error))? == 0 {
                 break;
             }
@@ -132,10 +130,8 @@ impl DumpReader {
         let last = writer.revision;
         // The dump ends before the newest revision. That is only a warning, because the user may
         // have selected a part of the dump on purpose.
-        if let Some(latest) = self
-            .counts
-            .latest_revision
-            .filter(|revision| *revision > last)
+        if let Some(latest) = self.counts.latest_revision
+            && latest > last
         {
             writer.warn(format_args!(
                 "the dump ends at revision {last}, but the metastorage was at revision {latest}: \
@@ -164,17 +160,15 @@ impl DumpReader {
         if entry.key == LEASES_KEY {
             return self.add_leases(writer, entry);
         }
+        let value = entry.value.as_deref();
         if entry.key == CLUSTER_ID_KEY {
-            self.cluster_id = entry
-                .value
-                .as_deref()
-                .and_then(|value| Uuid::from_slice(value).ok());
+            self.cluster_id = value.and_then(|value| Uuid::from_slice(value).ok());
         }
-        if let Err(why) = self.settings.read_entry(&entry.key, entry.value.as_deref()) {
+        if let Err(why) = self.settings.read_entry(&entry.key, value) {
             writer.warn(why);
         }
         match dump::assigned_group(&entry.key) {
-            Some(group) => self.set_assignment(writer, group, entry.value.as_deref()),
+            Some(group) => self.set_assignment(writer, group, value),
             None => self.counts.other_lines += 1,
         }
         Ok(())

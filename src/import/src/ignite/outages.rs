@@ -51,8 +51,7 @@ struct BatchTimes {
 
 struct LastBatch {
     batch: LeaseBatch,
-    written_at: ClusterTime,
-    stored_at: ClusterTime,
+    times: BatchTimes,
     follows_missing_lines: bool,
 }
 
@@ -87,9 +86,9 @@ impl DumpOutages {
     pub(crate) fn add_failed_invoke(&mut self, time: ClusterTime) {
         let max_distance = 3 * self.timings.tick / 2;
         if let Some(last) = &mut self.last
-            && time <= last.stored_at + max_distance
+            && time <= last.times.stored_at + max_distance
         {
-            last.stored_at = last.stored_at.max(time);
+            last.times.stored_at = last.times.stored_at.max(time);
         }
     }
 
@@ -102,8 +101,10 @@ impl DumpOutages {
         self.complete_last(assignments);
         self.last = Some(LastBatch {
             batch,
-            written_at,
-            stored_at: written_at,
+            times: BatchTimes {
+                written_at,
+                stored_at: written_at,
+            },
             follows_missing_lines: std::mem::take(&mut self.has_missing_lines),
         });
     }
@@ -111,13 +112,9 @@ impl DumpOutages {
     fn complete_last(&mut self, assignments: &Assignments) {
         let Some(last) = self.last.take() else { return };
         let batch = &last.batch;
-        let written_at = last.written_at;
+        let (written_at, stored_at) = (last.times.written_at, last.times.stored_at);
         let timings = &self.timings;
-        let previous = self.previous.replace(BatchTimes {
-            written_at,
-            stored_at: last.stored_at,
-        });
-        let Some(previous) = previous else {
+        let Some(previous) = self.previous.replace(last.times) else {
             return self.detector.load(batch, Some(written_at), written_at);
         };
         let is_late = written_at + timings.max_skew > previous.written_at + timings.lease_interval;
@@ -130,15 +127,10 @@ impl DumpOutages {
         let due = previous
             .stored_at
             .max(previous.written_at + timings.renewal_interval());
-        self.detector
-            .evidence
-            .record_state(DriverActivity::Inactive, due.min(written_at));
-        self.detector
-            .evidence
-            .record_state(DriverActivity::WaitsForStore, written_at);
-        self.detector
-            .evidence
-            .record_state(DriverActivity::Working, last.stored_at);
+        let evidence = &mut self.detector.evidence;
+        evidence.record_state(DriverActivity::Inactive, due.min(written_at));
+        evidence.record_state(DriverActivity::WaitsForStore, written_at);
+        evidence.record_state(DriverActivity::Working, stored_at);
         // Ignite removes a lease only when its partition is dropped, and keeps an expired lease
         // while no replica is up. So an expired lease in the batch means that the partition has no
         // replica.
@@ -156,8 +148,7 @@ impl DumpOutages {
             _ => GroupState::Dropped,
         };
         let groups = Groups { assignments, state };
-        self.detector
-            .on_batch(batch, written_at, last.stored_at, groups);
+        self.detector.on_batch(batch, written_at, stored_at, groups);
         self.detector.log.take_open_changes();
         while let Some(write) = self.detector.log.next_write(written_at) {
             self.detector.log.on_stored(&write);

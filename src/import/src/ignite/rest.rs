@@ -142,13 +142,11 @@ impl RestApi {
             .map(|node| (node.name.clone(), node.id))
             .collect();
         let mut required = state.ms_nodes.union(&state.cmg_nodes);
+        let mut names = nodes.keys().chain(required.clone());
         if state.ms_nodes.is_empty()
             || listed.len() > MAX_NODES
             || BTreeSet::from_iter(nodes.values()).len() != listed.len()
-            || !nodes
-                .keys()
-                .chain(required.clone())
-                .all(|name| is_name(name))
+            || !names.all(|name| is_name(name))
         {
             return Err(format!(
                 "unknown answer: expected a voter, and at most {MAX_NODES} distinct nodes with printable names"
@@ -184,15 +182,8 @@ impl RestApi {
                 .map(Duration::from_millis),
         };
         let (kind, [global, local]) = self.partition_states(&state.ignite_version).await?;
-        add_replicas(
-            &mut cluster,
-            kind,
-            global.states.iter().chain(&local.states),
-        )?;
-        let mut degraded = global
-            .states
-            .iter()
-            .filter(|state| state.state != "AVAILABLE");
+        add_replicas(&mut cluster, kind, global.iter().chain(&local))?;
+        let mut degraded = global.iter().filter(|state| state.state != "AVAILABLE");
         if let Some(first) = degraded.next() {
             on_warning(format!(
                 "Ignite reports too few healthy replicas for {}, first in distribution zone {}. That is normal with \
@@ -211,25 +202,21 @@ impl RestApi {
     async fn partition_states(
         &self,
         version: &str,
-    ) -> Result<(GroupKind, [PartitionStates; 2]), String> {
+    ) -> Result<(GroupKind, [Vec<PartitionState>; 2]), String> {
         if !version.starts_with("3.0.") {
             let path = "recovery/zone/state/global";
             match self.request(path).await {
                 Err(HttpError::Refused(_, why)) if why.contains("colocation is disabled") => {}
                 answer => {
-                    let global = self.parse(path, answer)?;
-                    return Ok((
-                        GroupKind::Zone,
-                        [global, self.get("recovery/zone/state/local").await?],
-                    ));
+                    let global: PartitionStates = self.parse(path, answer)?;
+                    let local: PartitionStates = self.get("recovery/zone/state/local").await?;
+                    return Ok((GroupKind::Zone, [global.states, local.states]));
                 }
             }
         }
-        let global = self.get("recovery/state/global").await?;
-        Ok((
-            GroupKind::Table,
-            [global, self.get("recovery/state/local").await?],
-        ))
+        let global: PartitionStates = self.get("recovery/state/global").await?;
+        let local: PartitionStates = self.get("recovery/state/local").await?;
+        Ok((GroupKind::Table, [global.states, local.states]))
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
@@ -328,13 +315,10 @@ fn duration(
 }
 
 fn timers(shared: &Value, node: &Value) -> Result<IgniteTimers, String> {
+    const MULTIPLIER: &str = "network.membership.scaleCube.membershipSuspicionMultiplier";
     Ok(IgniteTimers {
         ping_interval: duration(node, "network.membership.failurePingInterval", 1..=600_000)?,
-        suspicion_multiplier: number(
-            node,
-            "network.membership.scaleCube.membershipSuspicionMultiplier",
-            0..=1_000,
-        )? as u32,
+        suspicion_multiplier: number(node, MULTIPLIER, 0..=1_000)? as u32,
         raft_response_timeout: duration(node, "raft.responseTimeout", 0..=MAX_VALUE)?,
         raft_retry_delay: duration(node, "raft.retryDelay", 0..=MAX_VALUE)?,
         rpc_timeout: duration(shared, "replication.rpcTimeout", 0..=u64::MAX)?,
@@ -372,9 +356,8 @@ fn add_replicas<'a>(
                 ));
             }
             let group = GroupId::first_of(kind, table.unwrap_or(number)).with_partition(partition);
-            cluster
-                .assignments
-                .insert(group, Assignment::stable(replicas.into_iter().cloned()));
+            let assignment = Assignment::stable(replicas.into_iter().cloned());
+            cluster.assignments.insert(group, assignment);
         }
         if kind == GroupKind::Zone {
             cluster.ignite.zone_names.insert(number, zone.clone());

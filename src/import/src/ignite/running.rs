@@ -79,12 +79,9 @@ impl RunningCluster {
             *total.entry(name).or_default() += 1;
             let (name, id) = (name.clone(), *self.nodes.get(name)?);
             let age = Duration::from_millis(random.below(max_age.millis().saturating_add(1)));
-            Some(Lease::new(
-                *group,
-                &Incarnation { name, id },
-                HybridTimestamp::from_time(time.time() - age),
-                expiration,
-            ))
+            let start = HybridTimestamp::from_time(time.time() - age);
+            let holder = Incarnation { name, id };
+            Some(Lease::new(*group, &holder, start, expiration))
         });
         leases.collect()
     }
@@ -131,14 +128,12 @@ impl RunningCluster {
         let mut dumped = by_replicas(dump);
         let mut difference = None;
         for (replicas, objects) in by_replicas(&self.assignments) {
-            match (
-                &objects[..],
-                &dumped.remove(&replicas).unwrap_or_default()[..],
-            ) {
+            let found = dumped.remove(&replicas).unwrap_or_default();
+            match (&objects[..], &found[..]) {
                 ([(GroupKind::Zone, number)], [(GroupKind::Zone, id)]) => {
-                    self.ignite
-                        .zone_names
-                        .extend(names.remove(number).map(|name| (*id, name)));
+                    if let Some(name) = names.remove(number) {
+                        self.ignite.zone_names.insert(*id, name);
+                    }
                 }
                 ([.., (kind, id)], found) if found.len() != objects.len() => {
                     let name = names.remove(id).unwrap_or_else(|| id.to_string());
@@ -161,12 +156,9 @@ fn by_replicas(assignments: &Assignments) -> BTreeMap<Replicas<'_>, Vec<(GroupKi
     let mut objects = BTreeMap::<_, Replicas<'_>>::new();
     for (group, assignment) in assignments.iter() {
         let replicas = objects.entry((group.kind(), group.object())).or_default();
-        replicas.extend(
-            assignment
-                .stable
-                .iter()
-                .map(|replica| (group.partition(), &replica.name)),
-        );
+        for replica in assignment.stable.iter() {
+            replicas.push((group.partition(), &replica.name));
+        }
     }
     let mut found = BTreeMap::<_, Vec<_>>::new();
     for (object, replicas) in objects {
