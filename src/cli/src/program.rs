@@ -246,11 +246,8 @@ fn parse_arguments() -> Result<(Arguments, UserSettings), ExitCode> {
     let matches = program.try_get_matches().map_err(print_clap_error)?;
     let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
     if let Some((_, matches)) = matches.subcommand() {
-        let scenario = given
-            .scenario
-            .as_deref()
-            .map(Path::new)
-            .filter(|path| path.is_file());
+        let scenario = given.scenario.as_deref().map(Path::new);
+        let scenario = scenario.filter(|path| path.is_file());
         given.files = NamedFiles::new(matches, scenario);
     }
     Ok((arguments, given))
@@ -272,13 +269,11 @@ fn with_data_tip(mut error: clap::Error, program: &clap::Command) -> clap::Error
     if flag("--data".as_ref()).is_none() || command.get_name() == "compare" {
         return error;
     }
-    let directory = words
-        .iter()
-        .zip(words.iter().skip(1))
-        .find(|(previous, word)| {
-            let is_value = flag(previous).is_some_and(|flag| flag.get_action().takes_values());
-            !is_value && command.find_subcommand(word).is_none() && Path::new(word).is_dir()
-        });
+    let mut pairs = words.iter().zip(words.iter().skip(1));
+    let directory = pairs.find(|(previous, word)| {
+        let is_value = flag(previous).is_some_and(|flag| flag.get_action().takes_values());
+        !is_value && command.find_subcommand(word).is_none() && Path::new(word).is_dir()
+    });
     if let Some((_, directory)) = directory {
         let tip = suggest_data_flag(Path::new(directory)).into();
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
@@ -289,19 +284,16 @@ fn with_data_tip(mut error: clap::Error, program: &clap::Command) -> clap::Error
 /// Prints a usage error, the help or the version. Returns the exit code.
 fn print_clap_error(error: clap::Error) -> ExitCode {
     // An error of printing is ignored: the output is closed.
-    match error.kind() {
-        ErrorKind::DisplayHelp => {
-            let _ = help::print_compact(&error.render());
-            ExitCode::SUCCESS
+    let _ = match error.kind() {
+        ErrorKind::DisplayHelp => help::print_compact(&error.render()),
+        ErrorKind::DisplayVersion | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            error.print()
         }
-        ErrorKind::DisplayVersion => {
-            let _ = error.print();
-            ExitCode::SUCCESS
-        }
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            let _ = error.print();
-            ExitCode::from(USAGE_EXIT_CODE)
-        }
-        _ => CommandError::Usage(usage::message(&error)).report(),
+        _ => return CommandError::Usage(usage::message(&error)).report(),
+    };
+    if error.use_stderr() {
+        ExitCode::from(USAGE_EXIT_CODE)
+    } else {
+        ExitCode::SUCCESS
     }
 }

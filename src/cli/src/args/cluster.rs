@@ -54,11 +54,11 @@ pub(crate) struct ClusterArgs {
 impl ClusterArgs {
     /// Name and value of the flag that selects a cluster, if one does.
     pub(crate) fn flag(&self) -> Option<(&'static str, String)> {
-        let data = self
-            .data
-            .as_ref()
-            .map(|directory| ("data", directory.display().to_string()));
-        self.url.clone().map(|url| ("url", url)).or(data)
+        match (&self.url, &self.data) {
+            (Some(url), _) => Some(("url", url.clone())),
+            (None, Some(data)) => Some(("data", data.display().to_string())),
+            (None, None) => None,
+        }
     }
 
     /// Reads the cluster of `--url` or `--data` without changing it. Returns the default settings

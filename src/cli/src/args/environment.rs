@@ -99,13 +99,9 @@ pub(crate) fn remove_unused(program: Command) -> Command {
             }
         })
     };
-    let without = program
-        .clone()
-        .mut_subcommands(|command| keep(command, &[]));
-    let matches = without
-        .ignore_errors(true)
-        .try_get_matches()
-        .unwrap_or_default();
+    let without = program.clone().ignore_errors(true);
+    let without = without.mut_subcommands(|command| keep(command, &[]));
+    let matches = without.try_get_matches().unwrap_or_default();
     program.mut_subcommands(|command| match matches.subcommand() {
         Some((name, matches)) if name == command.get_name() => {
             let mut built = command.clone();
@@ -127,12 +123,9 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
     });
     let excludes = |a: &Arg, b: &Arg| command.get_arg_conflicts_with(a).contains(&b);
     let usable = others.into_iter().filter(|flag| {
-        flag.get_env()
-            .and_then(std::env::var_os)
-            .is_some_and(|value| !value.is_empty())
-            && !given
-                .iter()
-                .any(|other| excludes(other, flag) || excludes(flag, other))
+        let value = flag.get_env().and_then(std::env::var_os);
+        let conflicts = |other: &&Arg| excludes(other, flag) || excludes(flag, other);
+        value.is_some_and(|value| !value.is_empty()) && !given.iter().any(conflicts)
     });
     let mut used: Vec<_> = usable.map(long).collect();
     if !SERVERS.contains(&command.get_name()) {
@@ -142,10 +135,8 @@ fn used_variables<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a str
             !matches!(store.parse(), Ok(StoreChoice::Sled | StoreChoice::Memory))
         });
         used.retain(|name| *name != "store" || is_etcd);
-        let given = given
-            .into_iter()
-            .map(long)
-            .find(|name| SOURCES.contains(name));
+        let mut given = given.into_iter().map(long);
+        let given = given.find(|name| SOURCES.contains(name));
         let source = given.or(SOURCES.iter().copied().find(|name| used.contains(name)));
         used.retain(|name| {
             *name == INSECURE_TRANSPORT

@@ -1,6 +1,6 @@
 //! [`NamedFiles`]: the files that a command uses, which its outputs must not replace.
 //!
-//! A command that writes a file passes these paths to `output_file::check`, so that even `--force`
+//! A command that writes a file passes these paths to `output::file::check`, so that even `--force`
 //! can't overwrite one of its own inputs.
 
 use std::path::{Path, PathBuf};

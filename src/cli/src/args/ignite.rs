@@ -58,11 +58,8 @@ impl IgniteArgs {
         };
         let tls = self.tls.load()?;
         let url = server_url(url, &tls)?;
-        let user = self
-            .user
-            .as_deref()
-            .map(|user| self.login(user))
-            .transpose()?;
+        let user = self.user.as_deref();
+        let user = user.map(|user| self.login(user)).transpose()?;
         if user.is_some() {
             url.check_transport("password", &tls)?;
         }

@@ -110,11 +110,8 @@ pub(crate) fn refuse_directory(path: &Path) -> Result<(), CommandError> {
 /// The advice for a directory that is given without `--data`.
 pub(crate) fn suggest_data_flag(directory: &Path) -> String {
     let flag = flag("data", &directory.to_string_lossy());
-    format!(
-        "{} is a directory: write `{}`",
-        directory.display(),
-        flag.trim_start()
-    )
+    let (name, flag) = (directory.display(), flag.trim_start());
+    format!("{name} is a directory: write `{flag}`")
 }
 
 /// Fails if `bytes` are a delta or a backup instead of a batch. The error names the command that
@@ -175,24 +172,21 @@ impl Payload {
         format: Option<Format>,
     ) -> Result<Self, CommandError> {
         if bytes.is_empty() {
-            return Err(CommandError::with_context(
-                name,
-                "it is empty: expected a batch",
-            ));
+            return Err("it is empty: expected a batch").context(name);
         }
         refuse_delta_or_backup(&name, &bytes)?;
-        let mut payload = Self {
-            header_size: 0,
-            format,
+        let (format, header_size) = if record::is_record(&bytes) {
+            let stored = record::decode_record(&bytes).context(&name)?.format;
+            (format.or(Some(stored)), record::header_size(stored))
+        } else {
+            (format, 0)
+        };
+        Ok(Self {
             name,
             bytes,
-        };
-        if record::is_record(&payload.bytes) {
-            let record = record::decode_record(&payload.bytes).context(&payload.name)?;
-            payload.format = format.or(Some(record.format));
-            payload.header_size = record::header_size(record.format);
-        }
-        Ok(payload)
+            format,
+            header_size,
+        })
     }
 
     /// The size of the input in bytes, including the header.

@@ -97,33 +97,26 @@ impl AccessArgs {
 
     /// Absolute path of the token file with the highest role, for commands on this machine.
     pub(crate) fn token_file(&self) -> Option<PathBuf> {
-        let TokenArgs {
-            admin_token_file,
-            token_file,
-            reader_token_file,
-        } = &self.tokens;
-        let file = [admin_token_file, token_file, reader_token_file]
-            .into_iter()
-            .flatten()
-            .next()?;
+        let tokens = &self.tokens;
+        let file = tokens
+            .admin_token_file
+            .as_ref()
+            .or(tokens.token_file.as_ref())
+            .or(tokens.reader_token_file.as_ref())?;
         Some(std::path::absolute(file).unwrap_or_else(|_| file.clone()))
     }
 
     /// The token and TLS flags that `leasehold node` needs to connect to this server, for a
     /// suggested command line. Each flag is preceded by a space.
     pub(crate) fn node_flags(&self) -> String {
-        let token = self
-            .tokens
-            .token_file
-            .as_ref()
-            .and_then(|file| std::path::absolute(file).ok())
-            .map(|file| shell::flag("token-file", &file.to_string_lossy()));
-        let tls = self
-            .tls_files()
-            .ok()
-            .flatten()
-            .map(|_| " --trusted-ca-file FILE --cert-file FILE --key-file FILE");
-        token.unwrap_or_default() + tls.unwrap_or_default()
+        let mut flags = String::new();
+        if let Some(Ok(file)) = self.tokens.token_file.as_ref().map(std::path::absolute) {
+            flags += &shell::flag("token-file", &file.to_string_lossy());
+        }
+        if let Ok(Some(_)) = self.tls_files() {
+            flags += " --trusted-ca-file FILE --cert-file FILE --key-file FILE";
+        }
+        flags
     }
 
     /// Absolute paths of the TLS files.

@@ -42,9 +42,7 @@ impl OperationArgs {
         // As in a scenario file, an operation can name a node that any other operation adds.
         let mut names = scenario.all_process_names();
         for text in &self.texts {
-            let operation = text
-                .parse::<Operation>()
-                .map_err(|error| invalid(text, error))?;
+            let operation: Operation = text.parse().map_err(|error| invalid(text, error))?;
             if let (Action::AddNode, Some(node)) = (operation.action, &operation.node) {
                 names.add_node(node);
             }

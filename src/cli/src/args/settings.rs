@@ -28,16 +28,9 @@ const WITH_STORE: &[&str] = &["run", "init", "driver", "check", "plan"];
 /// The commands with a simulated network.
 const SIMULATIONS: &[&str] = &["check", "plan"];
 
-/// Describes the command-line flag of a setting. The flag has the same name as the setting.
-struct Flag {
-    /// Name of its value in the help.
-    value_name: &'static str,
-    /// The commands that have this flag.
-    commands: &'static [&'static str],
-}
-
-/// The flag of a setting. `None` if only a file can have the setting.
-fn flag_of(key: &Key) -> Option<Flag> {
+/// The name of the value of a setting's flag in the help of `command`. The flag has the same name
+/// as the setting. `None` if the command has no such flag.
+fn value_name(command: &str, key: &Key) -> Option<&'static str> {
     let (value_name, commands): (_, &[_]) = match key.name {
         "tables" | "partitions" | "zones" | "zone-partitions" | "nodes" => ("N", COMMANDS),
         "replicas" => ("N", WITH_STORE),
@@ -56,15 +49,12 @@ fn flag_of(key: &Key) -> Option<Flag> {
         "requests" => ("N", &["run"]),
         _ => return None,
     };
-    Some(Flag {
-        value_name,
-        commands,
-    })
+    commands.contains(&command).then_some(value_name)
 }
 
 /// Whether one of the [`COMMANDS`] has a flag for a setting.
 pub(crate) fn has_flag(command: &str, key: &Key) -> bool {
-    flag_of(key).is_some_and(|flag| flag.commands.contains(&command))
+    value_name(command, key).is_some()
 }
 
 /// The default of a setting, as the help of a command states it.
@@ -124,10 +114,7 @@ pub(crate) fn add_flags(command: Command) -> Command {
     let help = "TOML file with settings. Its keys have the names of the flags, so `tables = 40` means \
                 --tables 40. The file overrides the scenario, and flags override the file";
     let config = flag("config", "FILE", help.to_owned()).value_parser(value_parser!(PathBuf));
-    let flags = keys().filter_map(|key| {
-        let flag = flag_of(key).filter(|flag| flag.commands.contains(&&*command_name))?;
-        Some((key, flag.value_name))
-    });
+    let flags = keys().filter_map(|key| Some((key, value_name(&command_name, key)?)));
     let defaults = serde_json::json!(Scenario::default());
     command.arg(config).args(flags.map(|(key, value_name)| {
         let name = key.name;
@@ -151,17 +138,13 @@ pub(crate) fn add_flags(command: Command) -> Command {
 
 /// The names and values of the given flags. A list has an entry for each value.
 pub(crate) fn given_flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
-    let names = keys()
-        .filter(|key| flag_of(key).is_some())
-        .map(|key| key.name);
-    let flags = names.flat_map(|name| {
-        let values = matches.try_get_many::<String>(name).unwrap_or_default();
-        values
-            .into_iter()
-            .flatten()
-            .map(move |value| (name, value.clone()))
-    });
-    flags.collect()
+    let mut flags = Vec::new();
+    for key in keys().filter(|key| COMMANDS.iter().any(|command| has_flag(command, key))) {
+        if let Ok(Some(values)) = matches.try_get_many::<String>(key.name) {
+            flags.extend(values.map(|value| (key.name, value.clone())));
+        }
+    }
+    flags
 }
 
 fn parse_value(key: &Key, text: &str) -> Result<String, String> {

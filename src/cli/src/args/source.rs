@@ -113,11 +113,8 @@ impl SourceArgs {
     /// The URL, the etcd or the data directory, for the title of a page.
     pub(crate) fn name(&self) -> String {
         // The fragment of a URL that was copied from the dashboard can have a token.
-        let url = self
-            .instance
-            .url
-            .as_ref()
-            .and_then(|url| url.split('#').next());
+        let url = self.instance.url.as_ref();
+        let url = url.and_then(|url| url.split('#').next());
         match (url, self.etcd.address()) {
             (Some(url), _) => url.to_owned(),
             (None, Some(address)) => address.to_string(),
@@ -230,24 +227,24 @@ pub(crate) fn connect_or_open(data: &Path) -> Result<Source, CommandError> {
 impl InstanceArgs {
     /// A client for `--url`, if it is given.
     fn client(&self) -> Result<Option<Client>, CommandError> {
-        match (&self.url, self.token_file.as_deref()) {
+        let why = match (&self.url, self.token_file.as_deref()) {
             // clap misses this conflict if one flag comes before a subcommand and the other after
             // it, as is possible with `nodes drain`.
             (Some(_), _) if self.data != Path::new(DEFAULT_DATA) => {
-                let why = "--url and --data both select an instance: give only one of them";
-                Err(CommandError::Usage(why.to_owned()))
+                "--url and --data both select an instance: give only one of them"
             }
-            (Some(url), token_file) => Ok(Some(Client::new(url, token_file, &self.tls.load()?)?)),
+            (Some(url), token_file) => {
+                return Ok(Some(Client::new(url, token_file, &self.tls.load()?)?));
+            }
             (None, None) if self.tls.files()?.is_some() => {
-                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --etcd-cacert";
-                Err(CommandError::Usage(why.to_owned()))
+                "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --etcd-cacert"
             }
-            (None, None) => Ok(None),
+            (None, None) => return Ok(None),
             (None, Some(_)) => {
-                let why = "--token-file requires --url: the instance of a data directory has a file with its token";
-                Err(CommandError::Usage(why.to_owned()))
+                "--token-file requires --url: the instance of a data directory has a file with its token"
             }
-        }
+        };
+        Err(CommandError::Usage(why.to_owned()))
     }
 
     /// Connects to the instance of `--url` or the one that runs on the data directory.

@@ -160,14 +160,16 @@ impl StoreArgs {
         data: &Path,
         transport: TransportArgs,
     ) -> Result<StoreKind, CommandError> {
-        match &self.store {
-            StoreChoice::Etcd(address) => self.etcd.kind(address, transport),
-            StoreChoice::Sled => self
-                .etcd
-                .reject_if_given()
-                .map(|()| StoreKind::Sled(data.to_owned())),
-            StoreChoice::Memory => self.etcd.reject_if_given().map(|()| StoreKind::Memory),
-        }
+        let kind = match &self.store {
+            StoreChoice::Etcd(address) => {
+                let options = self.etcd.options(address, transport)?;
+                return Ok(StoreKind::Etcd(Box::new(options)));
+            }
+            StoreChoice::Sled => StoreKind::Sled(data.to_owned()),
+            StoreChoice::Memory => StoreKind::Memory,
+        };
+        self.etcd.reject_if_given()?;
+        Ok(kind)
     }
 }
 
@@ -178,10 +180,11 @@ impl EtcdSource {
 
     /// The etcd of `--store`, if given.
     pub(crate) fn kind(&self, transport: TransportArgs) -> Result<Option<StoreKind>, CommandError> {
-        match &self.store {
-            Some(address) => self.etcd.kind(address, transport).map(Some),
-            None => self.etcd.reject_if_given().map(|()| None),
-        }
+        let Some(address) = &self.store else {
+            return self.etcd.reject_if_given().map(|()| None);
+        };
+        let options = self.etcd.options(address, transport)?;
+        Ok(Some(StoreKind::Etcd(Box::new(options))))
     }
 
     /// Connects to the etcd of `--store`. Returns `None` without that flag.
@@ -209,23 +212,14 @@ impl EtcdSource {
 }
 
 impl EtcdArgs {
-    fn kind(
-        &self,
-        address: &EtcdAddress,
-        transport: TransportArgs,
-    ) -> Result<StoreKind, CommandError> {
-        Ok(StoreKind::Etcd(Box::new(self.options(address, transport)?)))
-    }
-
     fn options(
         &self,
         address: &EtcdAddress,
         transport: TransportArgs,
     ) -> Result<EtcdOptions, CommandError> {
         if cfg!(not(feature = "etcd")) {
-            return Err(CommandError::Usage(
-                DaemonError::EtcdUnsupported.to_string(),
-            ));
+            let why = DaemonError::EtcdUnsupported.to_string();
+            return Err(CommandError::Usage(why));
         }
         let file = |flag: &Option<PathBuf>, variable| {
             flag.clone()
@@ -235,10 +229,8 @@ impl EtcdArgs {
         options.cacert = file(&self.etcd_cacert, "ETCDCTL_CACERT");
         options.cert = file(&self.etcd_cert, "ETCDCTL_CERT");
         options.key = file(&self.etcd_key, "ETCDCTL_KEY");
-        for file in [&options.cacert, &options.cert, &options.key]
-            .into_iter()
-            .flatten()
-        {
+        let files = [&options.cacert, &options.cert, &options.key];
+        for file in files.into_iter().flatten() {
             File::open(file).map_err(|error| {
                 CommandError::Usage(format!("can't read {}: {error}", file.display()))
             })?;

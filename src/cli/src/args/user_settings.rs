@@ -53,10 +53,8 @@ impl UserSettings {
     ///
     /// Each file is read only once, because it may be a pipe.
     pub(crate) fn read(program: &mut Command, matches: &ArgMatches) -> Result<Self, CommandError> {
-        let Some((command, matches)) = matches
-            .subcommand()
-            .filter(|(name, _)| COMMANDS.contains(name))
-        else {
+        let command = matches.subcommand();
+        let Some((command, matches)) = command.filter(|(name, _)| COMMANDS.contains(name)) else {
             return Ok(Self::default());
         };
         let mut given = Self {
@@ -68,38 +66,36 @@ impl UserSettings {
         let mut files = Vec::new();
         if let Some(path) = matches.get_one::<PathBuf>("config") {
             let (file, scenario) = read_config(path, &flags)?;
+            let config = path.display().to_string();
             if let Some((key, line)) = file.lines.iter().find(|(key, _)| !affects(key, command)) {
-                let path = path.display();
                 let name = key.name;
                 return Err(CommandError::Usage(format!(
-                    "{path}:{line}: `{name}` has no effect on `leasehold {command}`: remove it"
+                    "{config}:{line}: `{name}` has no effect on `leasehold {command}`: remove it"
                 )));
             }
             given.scenario = given.scenario.or(scenario);
             // Without a scenario or `--do`, `check` runs this file instead of its random faults.
             if command == "check" && given.scenario.is_none() && !matches.contains_id("texts") {
-                scenarios::refuse_empty(&path.display().to_string(), &file)?;
+                scenarios::refuse_empty(&config, &file)?;
             }
-            given.config = Some(path.display().to_string());
+            given.config = Some(config.clone());
             if file.settings.is_given("operation") {
                 given.source = Some(Source {
-                    name: path.display().to_string(),
+                    name: config.clone(),
                     path: scenarios::absolute_path(path),
                     checksum: None,
                     is_built_in: false,
                 });
             }
-            files.push((path.display().to_string(), file));
+            files.push((config, file));
         }
         if let Some(name) = &given.scenario {
             let file = scenarios::load(name, &flags)?;
+            let is_limit = |name| FixedLimits::KEYS.iter().any(|limit| limit.name == name);
             // Commands other than `check` can simply skip the random faults and the expectations of
             // a scenario. They refuse a `[limits]` section, because it would change their results.
             if command != "check"
-                && let Some((key, line)) = file
-                    .lines
-                    .iter()
-                    .find(|(key, _)| FixedLimits::KEYS.iter().any(|limit| limit.name == key.name))
+                && let Some((key, line)) = file.lines.iter().find(|(key, _)| is_limit(key.name))
             {
                 return Err(CommandError::Usage(format!(
                     "{name}:{line}: only `leasehold check` can change the limit `{}`: remove the section [limits]",
@@ -111,25 +107,13 @@ impl UserSettings {
         }
         for (name, file) in files {
             given.settings.add_layer(&file.settings)?;
-            let others = file.others.iter().map(|key| key.name.clone());
-            given
-                .other_keys
-                .extend(others.filter(|name| !is_on_command_line(matches, name)));
-            // The key `store` names the store of the cluster, so it is not passed to `check`, whose
-            // `--store` selects the store of its simulations.
-            for key in file
-                .others
-                .iter()
-                // In a file, `cluster-id` tells a driver which cluster to expect. `init` must not
-                // get it, because there the flag begins a new generation of that cluster.
-                .filter(|key| command != "init" || !["cluster-id", "yes"].contains(&&*key.name))
-                .filter(|key| {
-                    key.name != "store"
-                        || ["run", "driver"].contains(&command)
-                        || (command == "init"
-                            && key.value.as_str().map(str::parse) != Some(Ok(StoreChoice::Sled)))
-                })
-            {
+            for key in &file.others {
+                if !is_on_command_line(matches, &key.name) {
+                    given.other_keys.push(key.name.clone());
+                }
+                if !is_for_command(key, command) {
+                    continue;
+                }
                 set_default(program, command, key).map_err(|why| {
                     CommandError::Usage(format!("{name}:{}: {}: {why}", key.line, key.name))
                 })?;
@@ -146,13 +130,8 @@ impl UserSettings {
     pub(crate) fn for_each_model(&self) -> Result<Vec<Self>, CommandError> {
         let mut all = Vec::new();
         for (name, model) in self.flags.iter().filter(|(name, _)| *name == "model") {
-            if self
-                .flags
-                .iter()
-                .filter(|(_, value)| value == model)
-                .count()
-                > 1
-            {
+            let same = self.flags.iter().filter(|(_, value)| value == model);
+            if same.count() > 1 {
                 return Err(CommandError::Usage(format!(
                     "--model has {model} twice: remove one"
                 )));
@@ -226,6 +205,20 @@ pub(crate) fn flag_names(program: &Command) -> Vec<&str> {
         .collect()
 }
 
+/// Whether a key of a file means the same as the flag of `command` with its name.
+fn is_for_command(key: &OtherKey, command: &str) -> bool {
+    match (key.name.as_str(), command) {
+        // In a file, `cluster-id` tells a driver which cluster to expect. `init` must not get it,
+        // because there the flag begins a new generation of that cluster.
+        ("cluster-id" | "yes", "init") => false,
+        ("store", "init") => key.value.as_str().map(str::parse) != Some(Ok(StoreChoice::Sled)),
+        // The key `store` names the store of the cluster, so it is not passed to `check`, whose
+        // `--store` selects the store of its simulations.
+        ("store", _) => matches!(command, "run" | "driver"),
+        _ => true,
+    }
+}
+
 /// Whether the command line has the flag with this name.
 fn is_on_command_line(matches: &ArgMatches, name: &str) -> bool {
     let id = name.replace('-', "_");
@@ -242,14 +235,11 @@ fn read_config(
     let text = read_text(path, MAX_SCENARIO_BYTES).map_err(|why| usage(format!(" {why}")))?;
     let file = SettingsFile::parse(&text, Origin::Config, &[flags, &["scenario"]].concat());
     let file = file.map_err(|FileError { line, reason }| usage(format!("{line}: {reason}")))?;
-    let scenario = file
-        .others
-        .iter()
-        .find(|key| key.name == "scenario")
-        .map(|key| {
-            let name = key.value.as_str().map(str::to_owned);
-            name.ok_or_else(|| usage(format!("{}: scenario: expected a name in quotes", key.line)))
-        });
+    let scenario = file.others.iter().find(|key| key.name == "scenario");
+    let scenario = scenario.map(|key| {
+        let name = key.value.as_str().map(str::to_owned);
+        name.ok_or_else(|| usage(format!("{}: scenario: expected a name in quotes", key.line)))
+    });
     Ok((file, scenario.transpose()?))
 }
 

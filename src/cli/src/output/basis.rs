@@ -77,10 +77,8 @@ impl Basis {
             .values(names)
             .map(|(name, value)| format!("{name} {value}"));
         let notes: String = self.notes(names).map(|note| note + "\n").collect();
-        format!(
-            "Settings (* means assumed):\n{}\n{notes}",
-            wrapped_list(items)
-        )
+        let list = wrapped_list(items);
+        format!("Settings (* means assumed):\n{list}\n{notes}")
     }
 
     /// The name and the value of these settings, with a mark on the assumed ones.
@@ -104,19 +102,15 @@ impl Basis {
         let Some(state) = &self.scenario.initial_state else {
             return Vec::new();
         };
-        let by_replicas =
-            Some(state.catalog.objects_by_replicas()).filter(|groups| groups.len() > 1);
-        let names = |objects: Vec<_>| {
-            objects
-                .into_iter()
-                .map(|object| state.catalog.object_name(object))
-                .collect()
-        };
+        let by_replicas = state.catalog.objects_by_replicas();
+        if by_replicas.len() < 2 {
+            return Vec::new();
+        }
+        let name = |object| state.catalog.object_name(object);
         by_replicas
             .into_iter()
-            .flatten()
             .rev()
-            .map(|(replicas, objects)| (replicas, names(objects)))
+            .map(|(replicas, objects)| (replicas, objects.into_iter().map(name).collect()))
             .collect()
     }
 
@@ -132,10 +126,9 @@ impl Basis {
             && scenario.initial_state.is_none();
         let tables = "Each table is assumed to have its own leases. In new Ignite clusters, only\n\
              distribution zones have leases (see --zones).";
-        let assumes_holders = scenario
-            .initial_state
-            .as_ref()
-            .is_some_and(|state| state.catalog.record().ignite.has_assumed_holders);
+        let state = scenario.initial_state.as_ref();
+        let assumes_holders =
+            state.is_some_and(|state| state.catalog.record().ignite.has_assumed_holders);
         let holders = "The leases are assumed to be spread evenly, because Ignite's REST API does not\n\
              show the leaseholders.";
         let replicas = self
@@ -143,11 +136,8 @@ impl Basis {
             .into_iter()
             .filter(|_| names.contains(&"replicas"))
             .map(|(replicas, objects)| {
-                wrapped_text(&format!(
-                    "With {}: {}",
-                    counted(replicas as u64, "replica"),
-                    first_names(&objects)
-                ))
+                let replicas = counted(replicas as u64, "replica");
+                wrapped_text(&format!("With {replicas}: {}", first_names(&objects)))
             });
         let assumptions = [
             caveat,
@@ -162,9 +152,8 @@ impl Basis {
     /// A note if an import has made up the ages of the leases.
     pub(crate) fn ages_note(&self) -> Option<String> {
         let state = self.scenario.initial_state.as_ref()?;
-        Some(wrapped_text(
-            &state.catalog.record().assumed_ages?.to_string(),
-        ))
+        let ages = state.catalog.record().assumed_ages?;
+        Some(wrapped_text(&ages.to_string()))
     }
 
     /// The settings in `names`, for a JSON report.
@@ -190,14 +179,7 @@ impl Basis {
     /// setting at random.
     fn keys(&self, names: &[&str]) -> impl Iterator<Item = (&'static Key, bool)> {
         let keys = names.iter().filter_map(|name| key_named(name));
-        keys.map(|key| {
-            (
-                key,
-                self.scenario
-                    .swarm
-                    .as_ref()
-                    .is_some_and(|swarm| swarm.draws(key.name)),
-            )
-        })
+        let swarm = self.scenario.swarm.as_ref();
+        keys.map(move |key| (key, swarm.is_some_and(|swarm| swarm.draws(key.name))))
     }
 }

@@ -23,10 +23,7 @@ pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), Co
         )));
     }
     if file.is_dir() {
-        return Err(CommandError::with_context(
-            name,
-            "this is a directory: name a file",
-        ));
+        return Err("this is a directory: name a file").context(name);
     }
     check_outside_store(file)?;
     check_symlink(file).context(&name)?;
@@ -41,10 +38,7 @@ pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), Co
         return Err(already_exists(file));
     }
     if file.to_string_lossy().ends_with(std::path::is_separator) || !directory_of(file).is_dir() {
-        return Err(CommandError::with_context(
-            name,
-            "can't write there: name a file in a directory that exists",
-        ));
+        return Err("can't write there: name a file in a directory that exists").context(name);
     }
     Ok(())
 }
@@ -94,10 +88,8 @@ pub(crate) fn discards_data(file: &Path) -> bool {
 
 /// The error of a command that would replace a file without `--force`.
 pub(crate) fn already_exists(file: &Path) -> CommandError {
-    CommandError::with_context(
-        file.display(),
-        "the file exists already: choose another, or replace it with --force",
-    )
+    let why = "the file exists already: choose another, or replace it with --force";
+    CommandError::with_context(file.display(), why)
 }
 
 impl From<PathError> for CommandError {

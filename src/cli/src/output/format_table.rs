@@ -11,7 +11,7 @@ use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_text::duration::{rounded_micros, short_duration};
 use leasehold_text::numbers::share;
 
-use crate::output::marks::{UNKNOWN, estimate_mark};
+use crate::output::marks::{UNKNOWN, estimate_mark, marked};
 use crate::output::{Table, bytes};
 
 /// A row of the table. Each size of a batch includes the header that the store adds.
@@ -81,9 +81,7 @@ impl FormatTable<'_> {
         let with_headers =
             |bytes: Option<f64>, batches: Option<f64>| Some(bytes? + header * batches?);
         let latest = self.latest.map(|latest| latest[format]);
-        let latest_bytes = latest
-            .and_then(|latest| latest.bytes)
-            .map(|bytes| bytes as f64);
+        let latest_bytes = latest.and_then(|latest| Some(latest.bytes? as f64));
         let whole = figures.bytes.map(|bytes| bytes as f64);
         let whole = with_headers(whole, Some(self.summary.rows as f64));
         let whole_per_day = with_headers(figures.bytes_per_day, self.summary.batches_per_day);
@@ -196,9 +194,7 @@ impl FormatTable<'_> {
 }
 
 fn cell(size: Option<f64>, is_estimate: bool) -> String {
-    size.map_or(UNKNOWN.to_owned(), |size| {
-        format!("{}{}", estimate_mark(is_estimate), bytes(size))
-    })
+    marked(estimate_mark(is_estimate), size.map(bytes))
 }
 
 /// Formats a rounded duration. The first and the last batch of an hour are slightly less than an

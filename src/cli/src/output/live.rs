@@ -95,7 +95,7 @@ impl LogArgs {
     /// Starts logging to standard error. Returns whether to redraw a status line instead of regular
     /// log lines: on a terminal, unless the user has chosen a filter or a format.
     ///
-    /// From now on, log lines and messages never block: see [`output_queue`].
+    /// From now on, log lines and messages never block: see [`queue`].
     ///
     /// The filter is `--log`, else `RUST_LOG`, else `info`, or `warn` with a status line.
     pub(crate) fn start(&self) -> Result<bool, CommandError> {
@@ -115,22 +115,20 @@ impl LogArgs {
         let variable = std::env::var("RUST_LOG").ok().filter(is_set);
         let has_filter = argument.is_some() || variable.is_some();
         let live = is_terminal && !has_filter && self.log_format == LogFormat::Text;
-        let filter = match argument {
-            Some(filter) => filter
+        let level = if live {
+            LevelFilter::WARN
+        } else {
+            LevelFilter::INFO
+        };
+        let default = Targets::new()
+            .with_default(level)
+            .with_target("sled", LevelFilter::WARN);
+        let filter = match (argument, variable) {
+            (Some(filter), _) => filter
                 .parse()
                 .map_err(|error| CommandError::Usage(format!("--log {filter}: {error}")))?,
-            None => variable
-                .and_then(|filter| filter.parse().ok())
-                .unwrap_or_else(|| {
-                    let level = if live {
-                        LevelFilter::WARN
-                    } else {
-                        LevelFilter::INFO
-                    };
-                    Targets::new()
-                        .with_default(level)
-                        .with_target("sled", LevelFilter::WARN)
-                }),
+            (None, Some(filter)) => filter.parse().unwrap_or(default),
+            (None, None) => default,
         };
         queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();

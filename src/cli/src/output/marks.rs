@@ -18,6 +18,11 @@ pub(crate) const fn lower_bound_mark(is_lower_bound: bool) -> &'static str {
     if is_lower_bound { "≥ " } else { "" }
 }
 
+/// A figure after its mark, or [`UNKNOWN`].
+pub(crate) fn marked(mark: &str, figure: Option<String>) -> String {
+    figure.map_or(UNKNOWN.to_owned(), |figure| format!("{mark}{figure}"))
+}
+
 /// A sentence that explains each mark in `text`. `None` if it has none.
 pub(crate) fn explain_marks(text: &str) -> Option<String> {
     let words = || text.split(|c: char| c.is_whitespace() || c == '<' || c == '>');

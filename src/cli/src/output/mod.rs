@@ -157,8 +157,7 @@ pub(crate) fn clear_status_line() {
     }
 }
 
-/// Standard error, through the [`output_queue`] if that has started. Each write must have whole
-/// lines.
+/// Standard error, through the [`queue`] if that has started. Each write must have whole lines.
 pub(crate) struct MessageWriter;
 
 impl Write for MessageWriter {
@@ -351,7 +350,8 @@ impl<'a, T> Table<'a, T> {
         self.column(name, true, cell)
     }
 
-    fn column(
+    /// Adds a column whose alignment is only known at run time.
+    pub(crate) fn column(
         mut self,
         name: &'a str,
         is_aligned_right: bool,
@@ -402,11 +402,10 @@ pub(crate) fn more_in_json(omitted: usize) -> String {
 /// The first names of a list, and the number of the others: `a, b, c, d and 7 more`.
 pub(crate) fn first_names(names: &[String]) -> String {
     match names.split_at_checked(4) {
-        Some((first, others @ [_, ..])) => format!(
-            "{} and {} more",
-            first.join(", "),
-            count(others.len() as u64)
-        ),
+        Some((first, others @ [_, ..])) => {
+            let others = count(others.len() as u64);
+            format!("{} and {others} more", first.join(", "))
+        }
         _ => names.join(", "),
     }
 }

@@ -50,10 +50,8 @@ pub(crate) fn outage_table(
     if outages.iter().any(|outage| outage.to.is_none()) {
         text.push_str("> marks an outage that has not ended. Its row counts the partitions that are\nstill not served.\n");
     }
-    if outages
-        .iter()
-        .any(|outage| outage.at_least && outage.to.is_some())
-    {
+    let may_be_longer = |outage: &Outage| outage.at_least && outage.to.is_some();
+    if outages.iter().any(may_be_longer) {
         text.push_str("≥ marks an outage that may have been longer, for example because it is not\nknown when the \
          node failed.\n");
     }
@@ -86,18 +84,13 @@ mod tests {
             at_least: true,
             is_measured: false,
         };
+        let end = ClusterTime::from_millis(1_774_003_599_000);
         let outages = [
             outage(None, &["ignite-node-with-a-long-name-7"]),
-            outage(
-                Some(ClusterTime::from_millis(1_774_003_599_000)),
-                &["node1"; 1_000],
-            ),
+            outage(Some(end), &["node1"; 1_000]),
         ];
-        let text = outage_table(
-            &outages,
-            ("began (UTC)", &utc_seconds),
-            ClusterTime::from_millis(1_774_080_000_000),
-        );
+        let now = ClusterTime::from_millis(1_774_080_000_000);
+        let text = outage_table(&outages, ("began (UTC)", &utc_seconds), now);
         assert_fits_80_columns(&text);
         assert!(
             text.contains("ignite…ame-7") && text.contains("≥59m 59s"),

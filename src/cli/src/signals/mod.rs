@@ -11,11 +11,7 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 
 #[cfg(unix)]
-use tokio::signal::unix::Signal;
-#[cfg(unix)]
-use tokio::signal::unix::SignalKind;
-#[cfg(unix)]
-use tokio::signal::unix::signal;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
 use tokio::signal::windows::{CtrlC, ctrl_c};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -169,11 +165,9 @@ fn catch_unless_ignored(kind: SignalKind) -> io::Result<Option<Signal>> {
 #[cfg(unix)]
 async fn receive(signal: Option<&mut Signal>) {
     match signal {
-        Some(signal) => {
-            signal.recv().await;
-        }
+        Some(signal) => signal.recv().await,
         None => std::future::pending().await,
-    }
+    };
 }
 
 /// Whether this process ignores a signal; `None` without Linux's `/proc`. Asking `sigaction` would
