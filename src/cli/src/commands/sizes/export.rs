@@ -63,20 +63,21 @@ impl RowExport {
     }
 }
 
-/// Writes the same JSON as `GET /v1/sizes`, with one bucket per line. The additional field
+/// Prints the same JSON as `GET /v1/sizes`, with one bucket per line. The additional field
 /// `formats` has the response of `GET /v1/formats`.
-pub(super) fn write_report_json(
-    out: &mut impl Write,
+pub(super) fn print_report_json(
     report: &SizeReport,
-    formats: Option<&Formats>,
-) -> io::Result<()> {
-    write!(out, "{{\"by_ms\":{},\"buckets\":", report.by.millis())?;
-    write_json_array(out, &report.buckets)?;
-    if !report.largest.is_empty() {
-        write!(out, ",\"largest\":")?;
-        write_json_array(out, &report.largest)?;
-    }
-    write_json_end(out, report, formats)
+    formats: Option<Formats>,
+) -> Result<(), CommandError> {
+    print_with(|out| {
+        write!(out, "{{\"by_ms\":{},\"buckets\":", report.by.millis())?;
+        write_json_array(out, &report.buckets)?;
+        if !report.largest.is_empty() {
+            write!(out, ",\"largest\":")?;
+            write_json_array(out, &report.largest)?;
+        }
+        write_json_end(out, report, formats.as_ref())
+    })
 }
 
 fn write_json_end(

@@ -44,7 +44,7 @@ use crate::args::parse_revision;
 use crate::args::range::TimeRangeArgs;
 use crate::args::source::{Source, SourceArgs};
 use crate::commands::outages::cluster_time;
-use crate::commands::sizes::export::{RowExport, write_report_json};
+use crate::commands::sizes::export::{RowExport, print_report_json};
 use crate::commands::sizes::notes::Notes;
 use crate::commands::sizes::page::SizesPage;
 use crate::output::marks::explain_marks;
@@ -281,9 +281,7 @@ impl Sizes {
         source: &Source,
         range: SizeRequest,
     ) -> Result<(), CommandError> {
-        let largest = self
-            .largest
-            .map_or(page::LISTED_BATCHES, |count| count as usize);
+        let largest = self.largest.unwrap_or(page::LISTED_BATCHES) as usize;
         let report = source.size_report(SizeRequest {
             largest,
             ..self.in_buckets(range, page::MAX_BUCKETS)
@@ -353,8 +351,7 @@ impl Sizes {
         warn_if_range_is_exceeded(&report, range);
         let note = peaks::describe_gaps_in_list(&report, count);
         if self.json {
-            let formats = format_sizes(source);
-            print_with(|out| write_report_json(out, &report, formats.as_ref()))?;
+            print_report_json(&report, format_sizes(source))?;
         } else if self.csv {
             print_with(|out| size_records::write_largest_csv(out, &report.largest))?;
         } else if report.largest.is_empty() {
@@ -431,17 +428,15 @@ impl Sizes {
             Some(first) if !is_short => first.time,
             _ => range.since,
         };
-        let until = rows
-            .last()
-            .map(|last| last.time + MILLISECOND)
-            .or(range.until);
-        let report = source.size_report(SizeRequest::between(since, until))?;
+        let until = rows.last().map(|last| last.time + MILLISECOND);
+        let report = source.size_report(SizeRequest::between(since, until.or(range.until)))?;
         if let Some(merged) = report.merged.filter(|_| is_short) {
             warn_of_merged_rows(merged);
         }
         let summary = summary_of_rows(source, &rows, &report)?;
         if self.is_text() {
-            self.print_row_table(source, &rows, &summary)?;
+            let table = |out: &mut _| text::write_rows(out, &rows, self.wide);
+            self.print_report(source, &summary, table)?;
         } else {
             let mut export = RowExport::begin(self.json)?;
             export.write(&rows)?;
@@ -458,16 +453,12 @@ impl Sizes {
     /// If size records were damaged, says that the figures lack their batches. With JSON and CSV
     /// this is a warning on standard error.
     fn print_damage(&self, damaged: Option<DamagedRange>) -> Result<(), CommandError> {
-        let Some(damaged) = damaged else {
-            return Ok(());
-        };
-        let note = text::describe_damage(damaged);
-        if self.is_text() {
-            print(&format!("Incomplete: {note}.\n"))
-        } else {
-            warn(note);
-            Ok(())
+        match damaged.map(text::describe_damage) {
+            Some(note) if self.is_text() => print(&format!("Incomplete: {note}.\n"))?,
+            Some(note) => warn(note),
+            None => {}
         }
+        Ok(())
     }
 
     const fn is_text(&self) -> bool {
@@ -484,18 +475,16 @@ impl Sizes {
         let summary = &report.summary;
         // Stop at the last batch that the totals include, because a running instance keeps storing
         // new size records in the meantime.
-        let until = Some(
-            summary
-                .last_time
-                .map_or(since, |last| (last + MILLISECOND).max(since)),
-        );
+        let end = summary.last_time.map_or(since, |last| last + MILLISECOND);
+        let until = Some(end.max(since));
         if self.is_text() {
             let mut rows = Vec::new();
             source.for_each_size_page(since, until, |page| {
                 rows.extend(page);
                 Ok(())
             })?;
-            return self.print_row_table(source, &rows, summary);
+            let table = |out: &mut _| text::write_rows(out, &rows, self.wide);
+            return self.print_report(source, summary, table);
         }
         let merged_buckets = source.merged_buckets(report.merged.filter(|_| self.json))?;
         let mut export = RowExport::begin(self.json)?;
@@ -503,8 +492,7 @@ impl Sizes {
         let merged = report.merged.map_or(0, |merged| merged.batches);
         let missing = summary
             .rows
-            .saturating_sub(merged)
-            .saturating_sub(export.rows);
+            .saturating_sub(merged.saturating_add(export.rows));
         if missing > 0 {
             warn(format_args!(
                 "the instance has merged {} before they were read: --by shows their sums",
@@ -517,21 +505,9 @@ impl Sizes {
         export.finish(report, &merged_buckets, || format_sizes(source))
     }
 
-    fn print_row_table(
-        &self,
-        source: &Source,
-        rows: &[SizeRecord],
-        summary: &SizeSummary,
-    ) -> Result<(), CommandError> {
-        self.print_report(source, summary, |out| {
-            text::write_rows(out, rows, self.wide)
-        })
-    }
-
     fn print_buckets(&self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
         if self.json {
-            let formats = format_sizes(source);
-            return print_with(|out| write_report_json(out, report, formats.as_ref()));
+            return print_report_json(report, format_sizes(source));
         }
         if self.csv {
             if let Some(note) = text::describe_wider_buckets(report) {
@@ -598,16 +574,11 @@ fn print_with_marks(
 /// The size of the latest batch in each format. If that batch is damaged, this only warns and
 /// returns `None`, because the size records can still be shown.
 fn format_sizes(source: &Source) -> Option<Formats> {
-    match source.format_sizes() {
-        Ok(formats) => Some(formats),
-        Err(error) => {
-            warn(format_args!(
-                "the latest batch can't be read: {}",
-                error.message()
-            ));
-            None
-        }
+    let formats = source.format_sizes().map_err(CommandError::message);
+    if let Err(why) = &formats {
+        warn(format_args!("the latest batch can't be read: {why}"));
     }
+    formats.ok()
 }
 
 /// The summary of exactly these size records. `report` covers at least their time.

@@ -25,7 +25,7 @@ use crate::output::{bytes, utc_seconds};
 pub(super) const MAX_BUCKETS: u64 = 200;
 
 /// The number of listed batches, unless `--largest` gives it.
-pub(super) const LISTED_BATCHES: usize = 10;
+pub(super) const LISTED_BATCHES: u64 = 10;
 
 /// The most steps between the ticks of a vertical axis.
 const MAX_STEPS: f64 = 5.0;

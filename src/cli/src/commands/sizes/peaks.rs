@@ -9,8 +9,8 @@ use leasehold_metadata::reports::sizes::SizeReport;
 use leasehold_metadata::reports::summary::SizeSummary;
 use leasehold_text::duration::rounded_micros;
 
-use crate::output::marks::{UNKNOWN, estimate_mark, lower_bound_mark};
-use crate::output::{Table, bytes, count, factor, paragraph, utc, utc_seconds, wrapped_message};
+use crate::output::marks::{UNKNOWN, estimate_mark, lower_bound_mark, marked};
+use crate::output::{bytes, count, factor, paragraph, table, utc, utc_seconds, wrapped_message};
 
 /// The indentation of an explanation below its batch.
 const INDENT: &str = "    ";
@@ -50,48 +50,34 @@ pub(super) fn describe_busiest_second(summary: &SizeSummary) -> Option<String> {
 
 /// A sentence each about the median and the slowest commit, as far as they are known.
 pub(super) fn describe_commits(commits: CommitFigures) -> String {
-    let median = commits
-        .median_us
-        .map(|_| format!("The median commit took {}.", median_commit(Some(commits))));
-    let slowest = commits.slowest_time.map(|time| {
+    let mut sentences = Vec::new();
+    if commits.median_us.is_some() {
+        let median = median_commit(Some(commits));
+        sentences.push(format!("The median commit took {median}."));
+    }
+    if let Some(time) = commits.slowest_time.map(utc_seconds) {
         let slowest = slowest_commit(Some(commits));
-        format!(
-            "The slowest commit took {slowest}, at {}.",
-            utc_seconds(time)
-        )
-    });
-    let sentences: Vec<_> = median.into_iter().chain(slowest).collect();
+        sentences.push(format!("The slowest commit took {slowest}, at {time}."));
+    }
     sentences.join(" ")
 }
 
 pub(super) fn median_commit(commits: Option<CommitFigures>) -> String {
-    let text = commits.and_then(|commits| {
+    commits.map_or(UNKNOWN.to_owned(), |commits| {
         let mark = estimate_mark(commits.median_is_estimate);
-        Some(format!("{mark}{}", rounded_micros(commits.median_us?)))
-    });
-    text.unwrap_or_else(|| UNKNOWN.to_owned())
+        marked(mark, commits.median_us.map(rounded_micros))
+    })
 }
 
 pub(super) fn slowest_commit(commits: Option<CommitFigures>) -> String {
-    let text = commits.and_then(|commits| {
+    commits.map_or(UNKNOWN.to_owned(), |commits| {
         let mark = lower_bound_mark(commits.slowest_is_lower_bound);
-        Some(format!("{mark}{}", rounded_micros(commits.slowest_us?)))
-    });
-    text.unwrap_or_else(|| UNKNOWN.to_owned())
+        marked(mark, commits.slowest_us.map(rounded_micros))
+    })
 }
 
 pub(super) fn size(number: u64) -> String {
     bytes(number as f64)
-}
-
-/// Writes the largest batch and the distribution, in about three lines.
-pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
-    let largest = summary.largest.as_ref().map(describe_largest);
-    let sentences: Vec<_> = largest
-        .into_iter()
-        .chain(describe_distribution(summary))
-        .collect();
-    write!(out, "\n{}", paragraph(&sentences.join(" ")))
 }
 
 /// The cells of a batch in a list of the largest ones, below [`LIST_HEADER`].
@@ -113,19 +99,11 @@ pub(super) const LIST_HEADER: [&str; 5] =
 
 /// Writes the list of `--largest`, with the explanation below each batch.
 pub(super) fn write_list(out: &mut impl Write, report: &SizeReport) -> io::Result<()> {
-    let batches = report.largest.iter();
-    let rows: Vec<_> = batches
-        .clone()
-        .map(|batch| list_cells(batch, &report.summary))
-        .collect();
-    let mut table = Table::of(&rows).left(LIST_HEADER[0], |row| row[0].clone());
-    for (column, name) in LIST_HEADER.into_iter().enumerate().skip(1) {
-        table = table.right(name, move |row| row[column].clone());
-    }
-    let table = table.text();
+    let cells = |batch| list_cells(batch, &report.summary).to_vec();
+    let table = table(&LIST_HEADER, report.largest.iter().map(cells));
     let mut lines = table.lines();
     writeln!(out, "{}", lines.next().unwrap_or_default())?;
-    for (line, batch) in lines.zip(batches) {
+    for (line, batch) in lines.zip(&report.largest) {
         let explanation = wrapped_message(&format!("{INDENT}{}", batch.explanation));
         writeln!(out, "{line}\n{explanation}")?;
     }
@@ -140,9 +118,8 @@ pub(super) fn write_list(out: &mut impl Write, report: &SizeReport) -> io::Resul
 pub(super) fn describe_gaps_in_list(report: &SizeReport, wanted: usize) -> Option<String> {
     let merged = report.merged?;
     // A batch that was merged with the last one of a full list would come after that list.
-    let ahead = report.largest.iter().take(wanted.saturating_sub(1));
-    let mut merged_batches = ahead.filter(|batch| batch.time <= merged.last_time);
-    merged_batches.next().map(|_| {
+    let mut ahead = report.largest.iter().take(wanted.saturating_sub(1));
+    ahead.any(|batch| batch.time <= merged.last_time).then(|| {
         format!(
             "Sizes until {} are merged, so the list has only the largest batch of each 10 minutes \
              before that.",

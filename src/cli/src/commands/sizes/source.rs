@@ -78,9 +78,8 @@ impl Source {
         &self,
         until: ClusterTime,
     ) -> Result<Option<SizeRecord>, CommandError> {
-        Ok(self
-            .last_size_records(1, ClusterTime::ZERO, Some(until))?
-            .pop())
+        let mut rows = self.last_size_records(1, ClusterTime::ZERO, Some(until))?;
+        Ok(rows.pop())
     }
 
     /// The size records of the newest `count` batches from `since` until before `until`, oldest
@@ -121,10 +120,8 @@ impl Source {
                 since: Some(PastTime::At(since)),
                 until: until.map(PastTime::At),
             })?;
-            next = page
-                .next
-                .map(ClusterTime::from_millis)
-                .filter(|next| *next > since);
+            next = page.next.map(ClusterTime::from_millis);
+            next = next.filter(|next| *next > since);
             visit(page.rows)?;
         }
         Ok(())

@@ -19,7 +19,7 @@ use leasehold_text::numbers::share;
 
 use crate::commands::sizes::peaks::{self, size};
 use crate::output::format_table::{FormatTable, LatestBatch};
-use crate::output::marks::{UNKNOWN, estimate_mark};
+use crate::output::marks::{estimate_mark, marked};
 use crate::output::stored_text::describe_stored;
 use crate::output::{
     Table, count, counted, decimal, paragraph, renewals_among_them, table, utc, utc_seconds,
@@ -38,17 +38,12 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) 
     if rows.is_empty() {
         return Ok(());
     }
+    let time_text = if wide { utc } else { utc_seconds };
     writeln!(out)?;
     Table::of(rows)
         .right("revision", |row| row.revision.to_string())
         .only_if(wide)
-        .left("time (UTC)", |row| {
-            if wide {
-                utc(row.time)
-            } else {
-                utc_seconds(row.time)
-            }
-        })
+        .left("time (UTC)", |row| time_text(row.time))
         .left("cause", |row| row.cause.clone())
         .only_if(wide)
         .right("leases", |row| count(row.leases))
@@ -128,10 +123,8 @@ pub(super) fn write_buckets(
     };
     let width_of = |table: &Table<'_, SizeBucket>| {
         let text = table.text();
-        text.lines()
-            .map(|line| line.chars().count())
-            .max()
-            .unwrap_or(0)
+        let widths = text.lines().map(|line| line.chars().count());
+        widths.max().unwrap_or(0)
     };
     let mut table = table_with(true);
     let mut used = width_of(&table);
@@ -159,10 +152,8 @@ pub(super) fn write_buckets(
 /// A note if some lines of the report span more time than `--by` asks for. That happens for old
 /// sizes, which are kept only as sums of 10 minutes.
 pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
-    let last = report
-        .buckets
-        .iter()
-        .rfind(|bucket| bucket_width(bucket) > report.by)?;
+    let mut buckets = report.buckets.iter();
+    let last = buckets.rfind(|bucket| bucket_width(bucket) > report.by)?;
     Some(format!(
         "Sizes until {} are merged, so buckets there span {}.",
         utc_seconds(report.merged.map_or(last.to, |merged| merged.last_time)),
@@ -188,19 +179,15 @@ pub(super) fn bucket_width(bucket: &SizeBucket) -> Duration {
 fn bar(fraction: f64, width: usize) -> String {
     let eighths = (fraction * (8 * width) as f64).ceil() as usize;
     let mut bar = "█".repeat(eighths / 8);
-    bar.extend(
-        (eighths % 8)
-            .checked_sub(1)
-            .and_then(|index| "▏▎▍▌▋▊▉".chars().nth(index)),
-    );
+    if let Some(index) = (eighths % 8).checked_sub(1) {
+        bar.extend("▏▎▍▌▋▊▉".chars().nth(index));
+    }
     bar
 }
 
 /// The size of whole batches in a format, with a mark if it is an estimate.
 fn marked_size(figures: FormatFigures) -> String {
-    figures.bytes.map_or(UNKNOWN.to_owned(), |number| {
-        format!("{}{}", estimate_mark(figures.is_estimate), size(number))
-    })
+    marked(estimate_mark(figures.is_estimate), figures.bytes.map(size))
 }
 
 /// The latest batch in the formats of the table.
@@ -238,7 +225,9 @@ pub(super) fn write_result(
     if !method.is_empty() {
         write!(out, "{}", paragraph(&method))?;
     }
-    peaks::write_summary(out, summary)
+    let mut peaks = Vec::from_iter(summary.largest.as_ref().map(peaks::describe_largest));
+    peaks.extend(peaks::describe_distribution(summary));
+    write!(out, "\n{}", paragraph(&peaks.join(" ")))
 }
 
 /// The number of rows for which a screen has room below [`write_result`]. Four of its lines are
@@ -270,26 +259,20 @@ pub(super) fn write_details(
     if let (Some(first), Some(last)) = (summary.first, summary.last) {
         write!(out, "\n{}", ends(first, last))?;
     }
-    writeln!(
-        out,
-        "\nThese are bytes of keys and values; a store writes more than that to its disk."
-    )?;
-    if let Some(disk_bytes) = disk_bytes {
+    let note = "These are bytes of keys and values; a store writes more than that to its disk.";
+    writeln!(out, "\n{note}")?;
+    if let Some(size) = disk_bytes.map(size) {
         writeln!(
             out,
-            "The directory takes {} now, with its history and space for reuse.",
-            size(disk_bytes)
+            "The directory takes {size} now, with its history and space for reuse."
         )?;
     }
     Ok(())
 }
 
 fn describe_batches(summary: &SizeSummary) -> String {
-    let mut text = format!(
-        "{}, {}",
-        counted(summary.rows, "batch"),
-        renewals_among_them(summary.renewals)
-    );
+    let renewals = renewals_among_them(summary.renewals);
+    let mut text = format!("{}, {renewals}", counted(summary.rows, "batch"));
     if let Some(gap) = summary.longest_renewal_gap {
         text += &format!(", at most {} apart", short_duration(gap));
     }
@@ -313,23 +296,18 @@ fn purposes(summary: &SizeSummary) -> String {
     } else {
         "other batches"
     };
+    let bookkeeping = "keys, heartbeats, sizes, outages, cluster record";
     let rows = [
         ("renewals", parts.renewals),
         ("changes of holders", parts.holder_changes),
         ("new and dropped tables", parts.tables),
         (snapshots, parts.snapshots),
-        (
-            "keys, heartbeats, sizes, outages, cluster record",
-            parts.bookkeeping,
-        ),
+        (bookkeeping, parts.bookkeeping),
         ("all that was stored", summary.stored_bytes),
     ];
     let rows = rows.map(|(name, bytes)| {
-        vec![
-            name.to_owned(),
-            size(bytes),
-            share(bytes, summary.stored_bytes),
-        ]
+        let share = share(bytes, summary.stored_bytes);
+        vec![name.to_owned(), size(bytes), share]
     });
     table(&["written for", "bytes", "share"], rows)
 }
@@ -370,28 +348,18 @@ mod tests {
             decode_us: Some(123_456.7),
             ..FormatFigures::default()
         };
-        let rows = [(0, RecordKind::Snapshot), (1, RecordKind::Delta)]
-            .into_iter()
-            .map(|(index, kind)| {
-                let time =
-                    HybridTimestamp::new(1_774_000_000_123 + index * 2_500_000_000, 0).unwrap();
-                let cause = WriteCause {
-                    renewal: true,
-                    granted: 1_000_000,
-                    ..WriteCause::default()
-                };
-                let mut row = SizeRecord::new(
-                    time,
-                    cause,
-                    (kind, Format::Columnar),
-                    1_000_000,
-                    100,
-                    177_920_194,
-                );
-                row.set_formats([figures; 3].into());
-                row
-            });
-        let rows: Vec<_> = rows.collect();
+        let cause = WriteCause {
+            renewal: true,
+            granted: 1_000_000,
+            ..WriteCause::default()
+        };
+        let rows = [(0, RecordKind::Snapshot), (1, RecordKind::Delta)].map(|(index, kind)| {
+            let time = HybridTimestamp::new(1_774_000_000_123 + index * 2_500_000_000, 0).unwrap();
+            let form = (kind, Format::Columnar);
+            let mut row = SizeRecord::new(time, cause, form, 1_000_000, 100, 177_920_194);
+            row.set_formats([figures; 3].into());
+            row
+        });
         let summary = SizeSummary {
             rows: 12_614_400,
             renewals: 12_614_400,

@@ -11,7 +11,7 @@ use leasehold_text::csv;
 use leasehold_text::duration::elapsed_text;
 
 use crate::commands::sizes::peaks::size;
-use crate::output::marks::estimate_mark;
+use crate::output::marks::{estimate_mark, marked};
 use crate::output::{Table, count, table, wrapped_text};
 
 pub(super) const TOTALS_HEADER: [&str; 4] = ["", "baseline", "this run", "change"];
@@ -40,9 +40,7 @@ impl Cell {
     }
 
     pub(super) fn text(&self) -> String {
-        self.value.map_or("-".to_owned(), |value| {
-            format!("{}{}", estimate_mark(self.is_estimate), (self.show)(value))
-        })
+        marked(estimate_mark(self.is_estimate), self.value.map(self.show))
     }
 }
 
@@ -94,10 +92,8 @@ pub(super) fn headline(comparison: &Comparison) -> String {
 /// The rows below [`TOTALS_HEADER`].
 pub(super) fn total_rows(comparison: &Comparison) -> Vec<Vec<String>> {
     let total = &comparison.total;
-    let rows = cells(&total.baseline)
-        .into_iter()
-        .zip(cells(&total.current));
-    let rows = rows.map(|((name, old), (_, new))| {
+    let [old, new] = [&total.baseline, &total.current].map(cells);
+    let rows = old.into_iter().zip(new).map(|((name, old), (_, new))| {
         let change = change(old.value, new.value);
         vec![name.to_owned(), old.text(), new.text(), change]
     });
