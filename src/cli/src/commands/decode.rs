@@ -48,19 +48,17 @@ pub(crate) struct Decode {
 
 impl Decode {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let batch = match (&self.data, self.revision) {
-            (Some(data), revision) => return print_leases(data, revision, self.strict),
-            (None, Some(_)) => {
-                let message = "--revision requires a data directory: set it with --data";
-                return Err(CommandError::Usage(message.to_owned()));
-            }
-            (None, None) => {
-                refuse_directory(&self.file)?;
-                let input = Input::new(self.file);
-                let payload = Payload::new(input.name(), input.read()?, self.format)?;
-                payload.decode(self.lenient)?.batch
-            }
-        };
+        if let Some(data) = &self.data {
+            return print_leases(data, self.revision, self.strict);
+        }
+        if self.revision.is_some() {
+            let message = "--revision requires a data directory: set it with --data";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        refuse_directory(&self.file)?;
+        let input = Input::new(self.file);
+        let payload = Payload::new(input.name(), input.read()?, self.format)?;
+        let batch = payload.decode(self.lenient)?.batch;
         print_with(|out| json_lines::write(out, &batch))
     }
 }

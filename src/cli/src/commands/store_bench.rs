@@ -171,6 +171,10 @@ fn millis(time: Duration) -> f64 {
     time.micros() as f64 / 1e3
 }
 
+fn time_text(time: Option<Duration>) -> String {
+    time.map_or("-".to_owned(), |time| decimal(millis(time), 2))
+}
+
 /// The output of `--json`.
 #[derive(Serialize)]
 struct Report<'a> {
@@ -254,19 +258,10 @@ fn to_text(rows: &[Row], wide: bool) -> String {
         .right("renewals", cell(|cost| count(cost.renewals)))
         .only_if(wide)
         .right("bytes", cell(|cost| count(cost.stored_bytes)))
-        .right(
-            "median ms",
-            cell(|cost| decimal(millis(cost.latency.p50), 2)),
-        )
-        .right(
-            "p99 ms",
-            cell(|cost| match cost.latency.p99 {
-                Some(p99) => decimal(millis(p99), 2),
-                None => "-".to_owned(),
-            }),
-        )
+        .right("median ms", cell(|cost| time_text(Some(cost.latency.p50))))
+        .right("p99 ms", cell(|cost| time_text(cost.latency.p99)))
         .only_if(costs().any(|cost| cost.latency.p99.is_some()))
-        .right("max ms", cell(|cost| decimal(millis(cost.latency.max), 2)))
+        .right("max ms", cell(|cost| time_text(Some(cost.latency.max))))
         .text();
 
     let mut text = describe_problems(rows) + &table;

@@ -8,6 +8,7 @@ use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::Format;
 use leasehold_text::numbers::are_about_equal;
 
+use crate::commands::compare::results::MeasuredBatch;
 use crate::output::against_naive;
 
 /// One figure of a format, of which less is better.
@@ -18,29 +19,23 @@ type IsTied = fn(f64, f64) -> bool;
 
 /// The saving of `compact`, and then a sentence each on the best format for size, for encoding and
 /// for decoding.
-pub(super) fn describe_best(batches: &[(Point, &Overview)]) -> Vec<String> {
+pub(super) fn describe_best(batches: &[MeasuredBatch]) -> Vec<String> {
     let sentence = |subject: &str, figure, is_tied| {
-        let best = batches.iter().filter_map(|(point, overview)| {
-            Some((*point, best_format(overview, figure, is_tied)?))
+        let best = batches.iter().filter_map(|batch| {
+            Some((batch.point, best_format(&batch.overview, figure, is_tied)?))
         });
         let names = describe_winners(&best.collect::<Vec<_>>())?;
         Some(format!("{subject} is {names}."))
     };
     let is_equal: IsTied = |a, b| a == b;
     let bytes: Figure = |entry| entry.bytes as f64;
+    let encode: Figure = |entry| entry.encode.median;
+    let decode: Figure = |entry| entry.decode.median;
     let sentences = [
         describe_saving(batches),
         sentence("The smallest format", bytes, is_equal),
-        sentence(
-            "The fastest to encode",
-            |entry| entry.encode.median,
-            are_about_equal,
-        ),
-        sentence(
-            "The fastest to decode",
-            |entry| entry.decode.median,
-            are_about_equal,
-        ),
+        sentence("The fastest to encode", encode, are_about_equal),
+        sentence("The fastest to decode", decode, are_about_equal),
     ];
     sentences.into_iter().flatten().collect()
 }
@@ -78,24 +73,19 @@ fn describe_winners(best: &[(Point, String)]) -> Option<String> {
     if winners.len() == 1 {
         return Some(first_name.clone());
     }
+    let flag = first_point.flag();
     let parts: Vec<_> = winners
         .iter()
-        .map(|(name, points)| {
-            format!(
-                "{name} with --{} {}",
-                first_point.flag(),
-                points.join(" or ")
-            )
-        })
+        .map(|(name, points)| format!("{name} with --{flag} {}", points.join(" or ")))
         .collect();
     Some(parts.join(", and "))
 }
 
 /// The lowest and the highest saving of `compact`. `None` for a single batch, whose table or title
 /// has that figure.
-fn describe_saving(batches: &[(Point, &Overview)]) -> Option<String> {
+fn describe_saving(batches: &[MeasuredBatch]) -> Option<String> {
     let mut sizes = Vec::new();
-    for (_, overview) in batches {
+    for MeasuredBatch { overview, .. } in batches {
         let compact = overview.times.get(Format::Compact.name())?;
         sizes.push((compact.bytes as u64, overview.naive_bytes as u64));
     }

@@ -40,12 +40,8 @@ pub(super) fn write(out: &mut impl Write, results: &Results) -> io::Result<()> {
 }
 
 fn line(batch: &MeasuredBatch, codec: &CodecResult, source: &str) -> Vec<String> {
-    let mut cells = Vec::from_iter(
-        batch
-            .point
-            .unless_leases()
-            .map(|point| point.number().to_string()),
-    );
+    let point = batch.point.unless_leases();
+    let mut cells = Vec::from_iter(point.map(|point| point.number().to_string()));
     cells.extend([batch.overview.leases.to_string(), codec.name.clone()]);
     match &codec.result {
         Ok(measured) => {

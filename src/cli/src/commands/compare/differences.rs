@@ -1,11 +1,13 @@
 //! The report of `compare --baseline`: a table of the changes for each batch, and notes.
 
+use std::ops::Range;
+
 use leasehold_compare::baseline::difference::{Difference, Figure};
 use leasehold_compare::baseline::differences::Differences;
-use leasehold_compare::baseline::saved::Baseline;
 use leasehold_metadata::reports::gate::Verdict;
 use leasehold_text::duration::rounded_micros;
 use leasehold_text::numbers::percent;
+use leasehold_text::wrap::paragraphs;
 use maud::{Markup, html};
 
 use crate::output::{Table, count, counted, escape_control, page, paragraph};
@@ -13,13 +15,14 @@ use crate::output::{Table, count, counted, escape_control, page, paragraph};
 const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
     exceeds the noise.";
 
+const HEADER: [&str; 7] = ["format", "", "baseline", "now", "change", "noise", ""];
+
+/// The columns that a terminal aligns right.
+const NUMBER_COLUMNS: Range<usize> = 2..6;
+
 fn origin(differences: &Differences) -> String {
-    let Baseline {
-        file,
-        version,
-        date,
-        ..
-    } = &differences.baseline;
+    let saved = &differences.baseline;
+    let (file, version, date) = (&saved.file, &saved.version, &saved.date);
     let origin =
         format!("The baseline is {file}, which version {version:.40} wrote at {date:.40}.");
     escape_control(&origin).into_owned()
@@ -42,10 +45,8 @@ fn notes(differences: &Differences) -> Vec<String> {
     }
     let changed = |is_size: bool, noun: &str| {
         let rows = differences.rows().filter(|row| row.is_real());
-        match rows
-            .filter(|row| (row.figure == Figure::Size) == is_size)
-            .count()
-        {
+        let rows = rows.filter(|row| (row.figure == Figure::Size) == is_size);
+        match rows.count() {
             0 => format!("no {noun} has"),
             1 => format!("1 {noun} has"),
             number => format!("{} have", counted(number as u64, noun)),
@@ -55,10 +56,8 @@ fn notes(differences: &Differences) -> Vec<String> {
     if differences.has_compared_times() {
         notes.push(TIMES_NOTE.to_owned());
         notes.extend(differences.drift().map(describe_drift));
-        notes.push(format!(
-            "{sizes}, and {} really changed.",
-            changed(false, "time")
-        ));
+        let times = changed(false, "time");
+        notes.push(format!("{sizes}, and {times} really changed."));
     } else {
         notes.push(format!("{sizes}. The times were not compared."));
     }
@@ -72,17 +71,15 @@ pub(super) fn text(differences: &Differences) -> String {
         if let Some(point) = batch.point {
             text += &format!("{}:\n", point.describe(batch.leases));
         }
-        let mut table = Table::of(&batch.rows);
-        for column in COLUMNS {
-            table = if column.is_number {
-                table.right(column.title, column.cell)
-            } else {
-                table.left(column.title, column.cell)
-            };
+        let rows: Vec<_> = batch.rows.iter().map(cells).collect();
+        let mut table = Table::of(&rows);
+        for (index, title) in HEADER.into_iter().enumerate() {
+            let is_number = NUMBER_COLUMNS.contains(&index);
+            table = table.column(title, is_number, move |cells| cells[index].clone());
         }
         text += &format!("{}\n", table.text());
     }
-    text.extend(notes(differences).iter().map(|note| paragraph(note)));
+    text += &paragraphs(&notes(differences));
     text.extend(differences.verdict().as_ref().map(Verdict::text));
     text
 }
@@ -92,63 +89,34 @@ pub(super) fn html(differences: &Differences) -> Markup {
     let mut sentences = vec![origin(differences)];
     sentences.extend(notes(differences));
     sentences.extend(differences.describe_obstacles());
-    let header = COLUMNS.map(|column| column.title);
-    let row = |row| page::row(COLUMNS.map(|column| (column.cell)(row)));
     html! {
         section id="baseline" {
             h2 { "Changes since the baseline" }
             p { (sentences.join(" ")) }
             @for batch in &differences.batches {
                 @if let Some(point) = batch.point { h3 { (point.describe(batch.leases)) } }
-                (page::table(None, &header, batch.rows.iter().map(row)))
+                (page::table(None, &HEADER, batch.rows.iter().map(cells).map(page::row)))
             }
         }
     }
 }
 
-/// A column of the table, in the terminal and on the page.
-struct Column {
-    title: &'static str,
-    is_number: bool,
-    cell: fn(&Difference) -> String,
-}
-
-const COLUMNS: [Column; 7] = {
-    const fn word(title: &'static str, cell: fn(&Difference) -> String) -> Column {
-        Column {
-            title,
-            is_number: false,
-            cell,
-        }
-    }
-    const fn number(title: &'static str, cell: fn(&Difference) -> String) -> Column {
-        Column {
-            title,
-            is_number: true,
-            cell,
-        }
-    }
-    [
-        word("format", |row| match row.figure {
-            Figure::Size => row.format.clone(),
-            Figure::Encode | Figure::Decode => String::new(),
-        }),
-        word("", figure_name),
-        number("baseline", |row| amount(row.figure, row.baseline)),
-        number("now", |row| amount(row.figure, row.value)),
-        number("change", Difference::change_text),
-        number("noise", Difference::noise_text),
-        word("", |row| word_for_change(row).to_owned()),
-    ]
-};
-
-fn figure_name(row: &Difference) -> String {
-    let name = match row.figure {
-        Figure::Size => "bytes",
-        Figure::Encode => "encode",
-        Figure::Decode => "decode",
+/// The cells below [`HEADER`], in the terminal and on the page.
+fn cells(row: &Difference) -> [String; 7] {
+    let (format, figure) = match row.figure {
+        Figure::Size => (row.format.as_str(), "bytes"),
+        Figure::Encode => ("", "encode"),
+        Figure::Decode => ("", "decode"),
     };
-    name.to_owned()
+    [
+        format.to_owned(),
+        figure.to_owned(),
+        amount(row.figure, row.baseline),
+        amount(row.figure, row.value),
+        row.change_text(),
+        row.noise_text(),
+        word_for_change(row).to_owned(),
+    ]
 }
 
 /// Formats a number of bytes, or a time in microseconds.

@@ -67,8 +67,9 @@ impl Compare {
         }
         let (subject, basis) = self.load_subject(given, None)?;
         // The other text reports say in their title how a listing was read.
-        if self.exchange || !self.is_text() {
-            print_listing_notes(&subject);
+        let notes = subject.listing_text();
+        if (self.exchange || !self.is_text()) && !notes.is_empty() {
+            print_message(notes.trim_end());
         }
         let leases = subject.batch().len();
         if let Some(changed) = self.changed
@@ -133,13 +134,8 @@ impl Compare {
                     rounds: self.rounds,
                 };
                 let now = Entry::of_codecs(&times);
-                differences.add(
-                    batch.len(),
-                    Some(point),
-                    &saved,
-                    now,
-                    new_process::runner(job, batch),
-                )?;
+                let runner = new_process::runner(job, batch);
+                differences.add(batch.len(), Some(point), &saved, now, runner)?;
             }
             results.add(&subject, Some(point), times);
         }
@@ -155,11 +151,8 @@ impl Compare {
         } else if self.csv {
             print_with(|out| csv::write(out, &results))
         } else if let Some(differences) = &differences {
-            print(&format!(
-                "{}.\n{}",
-                results.description,
-                differences::text(differences)
-            ))
+            let changes = differences::text(differences);
+            print(&format!("{}.\n{changes}", results.description))
         } else {
             print(&text::of_sweep(&results, self.rounds))
         };
@@ -176,15 +169,12 @@ impl Compare {
         let times = measure(subject, self.measures_all(), self.rounds);
         let mut rounds = vec![times.rounds];
         let mut results = Results::default();
-        results.add(
-            subject,
-            None,
-            if self.all {
-                times.clone()
-            } else {
-                main_formats(&times)
-            },
-        );
+        let shown = if self.all {
+            times.clone()
+        } else {
+            main_formats(&times)
+        };
+        results.add(subject, None, shown);
 
         let printed = if self.csv {
             if let Some(note) = &results.gaps_note {
@@ -208,13 +198,8 @@ impl Compare {
                     }),
                     rounds: self.rounds,
                 };
-                differences.add(
-                    batch.len(),
-                    None,
-                    &saved,
-                    now,
-                    new_process::runner(job, batch),
-                )?;
+                let runner = new_process::runner(job, batch);
+                differences.add(batch.len(), None, &saved, now, runner)?;
             }
             self.print_all(subject, times, &renewals, differences.as_ref())
         } else {
@@ -237,10 +222,8 @@ impl Compare {
     ) -> Result<(), CommandError> {
         let comparison = Comparison::new(subject.batch(), times);
         if self.json {
-            json::print_times(
-                json::Batch::new(subject, &comparison, renewals),
-                differences,
-            )
+            let report = json::Batch::new(subject, &comparison, renewals);
+            json::print_times(report, differences)
         } else if let Some(differences) = differences {
             print(&(subject.title() + &differences::text(differences)))
         } else {
@@ -280,11 +263,8 @@ impl Compare {
             return print_json(&json::Steps::new(subject, &sizes));
         }
         let table = text::steps::text(&sizes);
-        print(&format!(
-            "{}\n{table}{}",
-            subject.title(),
-            subject.gaps_text()
-        ))
+        let gaps = subject.gaps_text();
+        print(&format!("{}\n{table}{gaps}", subject.title()))
     }
 
     /// Prints the short report of `--exchange`, which covers only client requests. Version 0 is the
@@ -305,12 +285,8 @@ impl Compare {
         if self.json {
             json::print_times(json::Exchange::new(batch.len(), &leases, &requests), None)?;
         } else {
-            print(&text::of_exchange(
-                batch.len(),
-                &leases,
-                &requests,
-                self.rounds,
-            ))?;
+            let report = text::of_exchange(batch.len(), &leases, &requests, self.rounds);
+            print(&report)?;
         }
         print_warnings(&[leases.rounds, requests.rounds], !self.json)
     }
@@ -325,10 +301,8 @@ impl Compare {
             let pair = pair.map_err(|error| CommandError::Failed(error.to_string()))?;
             if !self.json {
                 let separator = if entries.is_empty() { "" } else { "\n" };
-                print(&format!(
-                    "{separator}{}",
-                    text::of_sketches(&pair, self.rounds)
-                ))?;
+                let table = text::of_sketches(&pair, self.rounds);
+                print(&format!("{separator}{table}"))?;
             }
             entries.extend(pair);
             if !self.all && !self.json {
@@ -369,14 +343,6 @@ fn measure(subject: &Subject, shows_all: bool, rounds: Option<u32>) -> CodecTime
         codecs.extend(LeaseList::Borrowed.codecs(&[Format::Compact], batch));
     }
     with_progress(|on_progress| CodecTimes::measure(batch, codecs, rounds, on_progress))
-}
-
-/// Says on standard error how a listing was read, and which of its times are assumed.
-fn print_listing_notes(subject: &Subject) {
-    let text = subject.listing_text();
-    if !text.is_empty() {
-        print_message(text.trim_end());
-    }
 }
 
 impl From<ExchangeError> for CommandError {

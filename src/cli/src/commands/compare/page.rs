@@ -9,6 +9,7 @@ use leasehold_format::codec::Format;
 use leasehold_text::duration::rounded_time;
 use maud::{Markup, Render, html};
 
+use crate::commands::compare::best::describe_best;
 use crate::commands::compare::differences;
 use crate::commands::compare::results::{MeasuredBatch, Results};
 use crate::commands::compare::times::page_fault_warning;
@@ -68,11 +69,11 @@ pub(super) fn to_html(
     if let [MeasuredBatch { overview, .. }] = results.batches.as_slice() {
         lines.push(format!("{}:", overview.description));
         lines.extend(overview.facts.iter().cloned());
-        lines.extend(results.describe_best());
+        lines.extend(describe_best(&results.batches));
     } else {
         let scale = "All axes are logarithmic, and lower is better.";
         lines.push(format!("{}. {scale}", results.description));
-        lines.extend(results.describe_best());
+        lines.extend(describe_best(&results.batches));
         lines.extend(results.listing_notes.iter().cloned());
     }
     lines.extend(results.notes());
@@ -248,10 +249,8 @@ mod tests {
     #[test]
     fn axis_spans_whole_powers_of_ten() {
         let axis = LogAxis::around([25_000.0, 300.0, 1e6].into_iter());
-        let labels: Vec<_> = axis
-            .ticks()
-            .map(|tick| short_label(Point::Leases(tick as u32)))
-            .collect();
+        let label = |tick: f64| short_label(Point::Leases(tick as u32));
+        let labels: Vec<_> = axis.ticks().map(label).collect();
         assert_eq!(labels, ["100", "1k", "10k", "100k", "1M"]);
         assert_eq!(axis.percent(10_000.0).round(), 50.0);
     }

@@ -12,7 +12,6 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_input::listing::ListingSummary;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
 
-use crate::commands::compare::best::describe_best;
 use crate::commands::compare::times::describe_rounds;
 use crate::output::{count, counted};
 
@@ -49,15 +48,6 @@ impl MeasuredBatch {
 }
 
 impl Results {
-    /// The sentences that name the best formats.
-    pub(crate) fn describe_best(&self) -> Vec<String> {
-        let batches = self
-            .batches
-            .iter()
-            .map(|batch| (batch.point, &batch.overview));
-        describe_best(&batches.collect::<Vec<_>>())
-    }
-
     pub(crate) fn add(&mut self, subject: &Subject, point: Option<Point>, times: CodecTimes) {
         self.name = subject.name().to_owned();
         self.description = subject.description().to_owned();
@@ -70,10 +60,7 @@ impl Results {
             }
         });
         self.listing = subject.listing().cloned();
-        self.listing_notes = subject
-            .listing()
-            .map(ListingSummary::notes)
-            .unwrap_or_default();
+        self.listing_notes = subject.listing().map_or(Vec::new(), ListingSummary::notes);
         self.listing_notes.extend(subject.ages_note());
         self.batches.push(MeasuredBatch {
             point: point.unwrap_or(Point::Leases(subject.batch().len() as u32)),
@@ -84,24 +71,18 @@ impl Results {
     }
 
     pub(crate) fn rounds(&self) -> Vec<Rounds> {
-        self.batches
-            .iter()
-            .map(|batch| batch.overview.times.rounds)
-            .collect()
+        let batches = self.batches.iter();
+        batches.map(|batch| batch.overview.times.rounds).collect()
     }
 
     /// Sentences that say what the times are, and why a format is missing.
     pub(crate) fn notes(&self) -> Vec<String> {
+        let rounds = describe_rounds(&self.rounds());
         let mut notes = vec![format!(
-            "The times are medians of {}, without a store.",
-            describe_rounds(&self.rounds())
+            "The times are medians of {rounds}, without a store."
         )];
-        for note in self
-            .batches
-            .iter()
-            .flat_map(|batch| &batch.overview.notes)
-            .chain(&self.gaps_note)
-        {
+        let of_batches = self.batches.iter().flat_map(|batch| &batch.overview.notes);
+        for note in of_batches.chain(&self.gaps_note) {
             if !notes.contains(note) {
                 notes.push(note.clone());
             }

@@ -33,20 +33,9 @@ pub(super) const TICKET: [TicketResult; 2] = [
     },
 ];
 
-/// The table that compares our times with those in Ignite's ticket, and two lines of notes.
+/// A table of the ticket's times with all their digits and of our medians for the same work, and
+/// two lines of notes. The ticket's sizes are left out, because the batch is fitted to them.
 pub(super) fn text(times: &CodecTimes) -> String {
-    format!(
-        "{}\
-         Our times are medians of {} rounds, without a store. Java's are means from\n\
-         another machine. We chose a shape and a seed that give the ticket's sizes.\n",
-        ticket_table(times),
-        times.rounds.count
-    )
-}
-
-/// The ticket's times with all their digits, and our medians for the same work. Its sizes are left
-/// out, because the batch is fitted to them.
-fn ticket_table(times: &CodecTimes) -> String {
     let mut rows = Vec::new();
     for result in TICKET {
         rows.push(vec![
@@ -62,5 +51,11 @@ fn ticket_table(times: &CodecTimes) -> String {
             format!("{} µs", decimal(entry.decode.median * 1e6, 0)),
         ]);
     }
-    table(&["compared with the ticket", "encode", "decode"], rows)
+    format!(
+        "{}\
+         Our times are medians of {} rounds, without a store. Java's are means from\n\
+         another machine. We chose a shape and a seed that give the ticket's sizes.\n",
+        table(&["compared with the ticket", "encode", "decode"], rows),
+        times.rounds.count
+    )
 }

@@ -32,11 +32,6 @@ pub(super) fn describe_rounds(rounds: &[Rounds]) -> String {
     }
 }
 
-/// The warning for the first measurement during which the machine was busy.
-fn busy_warning(rounds: &[Rounds]) -> Option<String> {
-    rounds.iter().find_map(|rounds| rounds.busy_warning())
-}
-
 /// The warning if any of the measurements includes page faults.
 pub(super) fn page_fault_warning(rounds: &[Rounds]) -> Option<&'static str> {
     rounds.iter().find_map(|rounds| rounds.page_fault_warning())
@@ -51,7 +46,7 @@ pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), Com
         Some(warning) => warn(warning),
         None => {}
     }
-    if let Some(warning) = busy_warning(rounds) {
+    if let Some(warning) = rounds.iter().find_map(|rounds| rounds.busy_warning()) {
         warn(warning);
     }
     Ok(())

@@ -38,9 +38,7 @@ impl DeltaReport {
         let applied = applied.transpose().context(name)?;
         let before = previous.map(|log| log.batch().rows());
         let group = |position: u32| Some(before?.get(position as usize)?.group());
-        let after = applied
-            .as_ref()
-            .map(|(delta_log, _)| delta_log.batch().dictionary());
+        let after = applied.as_ref().map(|(log, _)| log.batch().dictionary());
         let name = |index: u32| match after {
             None => Some(format!("name {index}")),
             Some(dictionary) => Some(dictionary.names().get(index as usize)?.to_string()),
@@ -57,19 +55,16 @@ impl DeltaReport {
             holder: lease.and_then(|lease| holder(lease.grant?.holder)),
             candidate: lease.and_then(|lease| name(lease.candidate?)),
         };
-        let removed = delta
-            .removed
-            .iter()
-            .map(|at| change("removed", Some(*at), group(*at), None));
-        let replaced = delta
-            .replaced
-            .iter()
-            .map(|(at, lease)| change("replaced", Some(*at), group(*at), Some(*lease)));
-        let added = delta
-            .added
-            .iter()
-            .map(|(group, lease)| change("added", None, Some(*group), Some(*lease)));
-        let changes = removed.chain(replaced).chain(added).collect();
+        let mut changes = Vec::new();
+        for &at in &delta.removed {
+            changes.push(change("removed", Some(at), group(at), None));
+        }
+        for &(at, lease) in &delta.replaced {
+            changes.push(change("replaced", Some(at), group(at), Some(lease)));
+        }
+        for &(group, lease) in &delta.added {
+            changes.push(change("added", None, Some(group), Some(lease)));
+        }
         Ok(Self {
             bytes: bytes.len(),
             changes,

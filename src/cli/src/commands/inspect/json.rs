@@ -47,10 +47,8 @@ impl BatchReport {
         let profile = BatchProfile::of(batch);
         let stored_record = payload.header_size > 0;
         let header = stored_record.then_some(("stored record", payload.header_size));
-        let sizes = breakdown
-            .sizes
-            .iter()
-            .map(|(part, bytes)| (part.name(), *bytes));
+        let sizes = breakdown.sizes.iter();
+        let sizes = sizes.map(|(part, bytes)| (part.name(), *bytes));
         let parts = header.into_iter().chain(sizes);
         Self {
             format: decoded.format.name(),
@@ -188,28 +186,20 @@ impl<'a> DeltaJson<'a> {
 
 impl<'a> NewLease<'a> {
     fn of(change: &'a Change, lease: DeltaLease) -> Self {
-        let offset = |offset_ms, logical| Offset { offset_ms, logical };
+        let time = |offset_ms, logical| Offset { offset_ms, logical };
         let node = |index, name| Node { index, name };
+        let (grant, candidate) = (lease.grant, lease.candidate);
         Self {
             accepted: lease.accepted,
             prolongable: lease.prolongable,
-            holder: lease
-                .grant
-                .map(|grant| node(grant.holder, change.holder.as_deref())),
-            start: lease
-                .grant
-                .map(|grant| offset(grant.start_offset, grant.start_logical)),
+            holder: grant.map(|grant| node(grant.holder, change.holder.as_deref())),
+            start: grant.map(|grant| time(grant.start_offset, grant.start_logical)),
             expiration: match lease.expiration {
                 OwnExpiration::Common => Expiration::Common,
                 OwnExpiration::AfterStart(millis) => Expiration::AfterStartMs(millis),
-                OwnExpiration::At {
-                    offset: millis,
-                    logical,
-                } => Expiration::At(offset(millis, logical)),
+                OwnExpiration::At { offset, logical } => Expiration::At(time(offset, logical)),
             },
-            candidate: lease
-                .candidate
-                .map(|index| node(index, change.candidate.as_deref())),
+            candidate: candidate.map(|index| node(index, change.candidate.as_deref())),
         }
     }
 }

@@ -33,11 +33,8 @@ impl Inspect {
             }
             Some(data) => {
                 let last = read_last_record(data, self.revision)?;
-                (
-                    format!("revision {}", last.revision),
-                    last.bytes,
-                    last.previous,
-                )
+                let name = format!("revision {}", last.revision);
+                (name, last.bytes, last.previous)
             }
         };
         if self.raw {

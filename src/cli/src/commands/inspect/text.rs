@@ -61,17 +61,13 @@ pub(super) fn of_delta(report: &DeltaReport, wide: bool) -> String {
         0 => String::new(),
         logical => format!(", logical {logical}"),
     };
+    let snapshot_revision = delta.snapshot_revision.to_string();
+    let change = format!("{} ms{logical}", delta.common_change);
     let mut facts = vec![
         ("bytes", number(report.bytes)),
-        (
-            "revision of the snapshot",
-            delta.snapshot_revision.to_string(),
-        ),
+        ("revision of the snapshot", snapshot_revision),
         ("index since the snapshot", delta.delta_index.to_string()),
-        (
-            "common expiration changes by",
-            format!("{} ms{logical}", delta.common_change),
-        ),
+        ("common expiration changes by", change),
         ("digest after the delta", delta.digest.to_string()),
         ("removed", number(delta.removed.len())),
         ("replaced", number(delta.replaced.len())),

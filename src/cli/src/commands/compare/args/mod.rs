@@ -1,7 +1,6 @@
 //! The flags of `leasehold compare`, and the rules for combining them.
 
 mod subject;
-mod sweep;
 mod unused;
 mod variation;
 
@@ -149,13 +148,17 @@ impl Compare {
         Ok((given, points))
     }
 
-    /// The name of the flag that selects another report than the comparison of the formats.
-    fn other_report_flag(&self) -> Option<&'static str> {
-        first_given(&[
+    /// The flags that select another report than the comparison of the formats.
+    fn report_flags(&self) -> [(&'static str, bool); 3] {
+        [
             ("steps", self.steps),
             ("exchange", self.exchange),
             ("sketches", self.sketches),
-        ])
+        ]
+    }
+
+    fn other_report_flag(&self) -> Option<&'static str> {
+        first_given(&self.report_flags())
     }
 
     /// The name of a given flag whose report describes only one batch.
@@ -223,9 +226,8 @@ impl Compare {
 
         let command = Self::augment_args(Command::new("compare"));
         for name in &given.other_keys {
-            let is_own = command
-                .get_arguments()
-                .any(|flag| flag.get_long() == Some(name));
+            let mut flags = command.get_arguments();
+            let is_own = flags.any(|flag| flag.get_long() == Some(name));
             if !is_own && name != "scenario" {
                 unused.add(name, "on compare");
             }
@@ -237,11 +239,7 @@ impl Compare {
     /// conflicting flags on the command line, but it does not see conflicts with the keys of a
     /// settings file.
     fn choose_report(&mut self, unused: &mut Unused<'_>) {
-        let report = unused.choose(&[
-            ("steps", self.steps),
-            ("exchange", self.exchange),
-            ("sketches", self.sketches),
-        ]);
+        let report = unused.choose(&self.report_flags());
         self.exchange = report == Some("exchange");
         self.sketches = report == Some("sketches");
         let report = unused.choose(&[("steps", report == Some("steps")), ("all", self.all)]);

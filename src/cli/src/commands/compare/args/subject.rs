@@ -27,7 +27,6 @@ use crate::args::leases::parse_count;
 use crate::args::source::{Source, open_data};
 use crate::args::tls::TlsFileArgs;
 use crate::args::user_settings::UserSettings;
-use crate::commands::compare::args::sweep;
 use crate::commands::compare::args::unused::Unused;
 use crate::commands::compare::args::variation::Variation;
 use crate::output::basis::Basis;
@@ -36,6 +35,10 @@ use crate::output::{CommandError, Context, warn};
 /// The settings that vary a generated batch.
 pub(super) const SHAPE_SETTINGS: [&str; 5] =
     ["tables", "partitions", "zones", "zone-partitions", "nodes"];
+
+/// Maximum number of values in a list. It is low because each value gives a batch that takes
+/// seconds to measure.
+const MAX_BATCHES: usize = 20;
 
 /// Selects a batch.
 #[derive(Debug, Args)]
@@ -82,10 +85,36 @@ pub(crate) struct SubjectArgs {
 }
 
 impl SubjectArgs {
-    /// The values of the flag that has a list, one for each batch to measure. Empty if there is
-    /// only one batch and `--leases` is not given.
+    /// The values of the flag that has a list, ascending and without repetitions. Fails if several
+    /// flags have a list. If none has one, the result is the single value of `--leases`, or empty.
     pub(crate) fn points(&self, given: &UserSettings) -> Result<Vec<Point>, CommandError> {
-        sweep::points(given, &self.leases, &self.age)
+        let leases: Vec<_> = self.leases.iter().copied().map(Point::Leases).collect();
+        let mut lists = vec![
+            leases.clone(),
+            list_of_setting(given, "nodes", Point::Nodes)?,
+            list_of_setting(given, "partitions", Point::Partitions)?,
+            self.age.iter().copied().map(Point::Age).collect(),
+        ];
+        lists.retain(|list| list.len() > 1);
+        let flags: Vec<_> = lists.iter().filter_map(|list| list.first()).collect();
+        if let [first, second, ..] = flags[..] {
+            return Err(CommandError::Usage(format!(
+                "--{} and --{} both have a list: give one of them a single value",
+                first.flag(),
+                second.flag()
+            )));
+        }
+        let mut points = lists.pop().unwrap_or(leases);
+        points.sort_unstable();
+        points.dedup();
+        if let Some(point) = points.get(MAX_BATCHES) {
+            return Err(CommandError::Usage(format!(
+                "--{} has {} values: give at most {MAX_BATCHES}",
+                point.flag(),
+                points.len()
+            )));
+        }
+        Ok(points)
     }
 
     /// Chooses one source for the batch, and moves the flags and settings that have no effect on
@@ -127,15 +156,11 @@ impl SubjectArgs {
         } else {
             self.columns.warn_if_given();
         }
-        let file_needs_age = self
-            .file_leases
-            .as_ref()
-            .is_some_and(|leases| leases.assumed_ages().is_some());
+        let file_leases = self.file_leases.as_ref();
+        let file_needs_age = file_leases.and_then(Subject::assumed_ages).is_some();
 
-        let mut shape: Vec<_> = SHAPE_SETTINGS
-            .into_iter()
-            .filter(|name| given.settings.is_given(name))
-            .collect();
+        let mut shape = SHAPE_SETTINGS.to_vec();
+        shape.retain(|name| given.settings.is_given(name));
         for (name, is_given) in [
             ("age", !self.age.is_empty() && !file_needs_age),
             ("churn", self.churn.is_some()),
@@ -202,8 +227,7 @@ impl SubjectArgs {
     }
 
     /// Loads or generates the batch. Also returns the settings of its cluster, overridden by those
-    /// that the user has given. If a flag has a list, `point` is the value to use, one of the
-    /// [`points`](Self::points).
+    /// that the user has given. If a flag has a list, `point` is the value to use.
     pub(crate) fn load(
         &self,
         given: &UserSettings,
@@ -277,10 +301,8 @@ impl SubjectArgs {
             Source::Store(store) => {
                 let basis = Basis::of_store(store, &name)?;
                 let state = basis.scenario.initial_state.as_ref();
-                (
-                    state.map(|state| state.leases.clone()).unwrap_or_default(),
-                    basis,
-                )
+                let batch = state.map(|state| state.leases.clone());
+                (batch.unwrap_or_default(), basis)
             }
         };
         // Normalize the batch. If it was built from deltas, its dictionary can still list nodes
@@ -288,6 +310,27 @@ impl SubjectArgs {
         let subject = Subject::new(&name, batch.normalized())?;
         Ok(Some((subject.imported_with(assumed_ages), basis)))
     }
+}
+
+/// The values of the flag `name`, each converted with `point`. Empty unless the flag has several
+/// values.
+fn list_of_setting(
+    given: &UserSettings,
+    name: &str,
+    point: fn(u32) -> Point,
+) -> Result<Vec<Point>, CommandError> {
+    let values = given.flags.iter().filter(|(flag, _)| *flag == name);
+    if values.clone().count() < 2 {
+        return Ok(Vec::new());
+    }
+    let points = values.map(|(_, text)| {
+        parse_count(text, u32::MAX.into())
+            .map(point)
+            .ok_or_else(|| {
+                CommandError::Usage(format!("--{name} has `{text}`: write whole numbers from 1"))
+            })
+    });
+    points.collect()
 }
 
 fn parse_leases(text: &str) -> Result<u32, String> {

@@ -40,7 +40,7 @@ impl Variation<'_> {
         sample: Sample,
         original: Generator,
     ) -> Result<Subject, CommandError> {
-        let varied = self.vary(original)?;
+        let varied = self.vary(original);
         let sized = match self.leases {
             Some(leases) => self.resize(varied, leases)?,
             None => varied,
@@ -50,8 +50,7 @@ impl Variation<'_> {
         }
         let leases = sized.tables.leases() + sized.zones.leases();
         if leases > MAX_LEASES {
-            let leases = count(leases);
-            let limit = count(MAX_LEASES);
+            let [leases, limit] = [leases, MAX_LEASES].map(count);
             return Err(CommandError::Usage(format!(
                 "the cluster has {leases} leases, above the limit of this command, {limit}"
             )));
@@ -60,7 +59,7 @@ impl Variation<'_> {
         Ok(Subject::generate(&name, &sized)?.with_description(description))
     }
 
-    fn vary(&self, original: Generator) -> Result<Generator, CommandError> {
+    fn vary(&self, original: Generator) -> Generator {
         let cluster = &self.cluster;
         let mut varied = original;
         // With some models, `--zones` sets the number of tables to 0. That must apply although the
@@ -84,7 +83,7 @@ impl Variation<'_> {
         }
         varied.churn = self.churn.unwrap_or(original.churn);
         varied.age = self.age.or(original.age);
-        Ok(varied)
+        varied
     }
 
     /// Gives the batch this number of leases. The zones keep their size, unless there are no
@@ -159,15 +158,14 @@ fn describe(
 
 /// The flags that give these parameters.
 fn flags(generator: &Generator) -> [String; 7] {
+    let age = generator.age.map(short_duration);
     [
         format!("--tables {}", generator.tables.count()),
         format!("--partitions {}", generator.tables.partitions()),
         format!("--zones {}", generator.zones.count()),
         format!("--zone-partitions {}", generator.zones.partitions()),
         format!("--nodes {}", generator.nodes),
-        generator.age.map_or(String::new(), |age| {
-            format!("--age {}", short_duration(age))
-        }),
+        age.map_or(String::new(), |age| format!("--age {age}")),
         format!("--churn {}", generator.churn),
     ]
 }

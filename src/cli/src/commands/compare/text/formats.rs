@@ -21,10 +21,8 @@ impl Comparison {
     /// Whether this is another compact format whose size differs from that of `compact` by at most
     /// a byte.
     fn is_like_compact(&self, format: Format) -> bool {
-        let both = self
-            .times
-            .get(format.name())
-            .zip(self.times.get(Format::Compact.name()));
+        let entry = |format: Format| self.times.get(format.name());
+        let both = entry(format).zip(entry(Format::Compact));
         format.is_compact()
             && format != Format::Compact
             && format != self.compact
@@ -53,10 +51,8 @@ impl Comparison {
             .filter(|format| self.is_like_compact(*format));
         let merged: Vec<_> = merged.map(Format::name).collect();
         if !merged.is_empty() {
-            notes += &format!(
-                "These variants are within a byte of compact: {}.\n",
-                merged.join(", ")
-            );
+            let names = merged.join(", ");
+            notes += &format!("These variants are within a byte of compact: {names}.\n");
         }
         let names = rows.iter().map(|(variant, _)| variant.name());
         let list_names = LeaseList::ALL
@@ -127,7 +123,10 @@ mod tests {
             encode: time,
             decode: time,
         };
-        let variants = FormatVariant::all().into_iter();
+        let result = |variant: FormatVariant| CodecResult {
+            name: variant.name(),
+            result: Ok(entry),
+        };
         Comparison {
             leases: 4_000_000,
             naive_bytes: entry.bytes,
@@ -136,12 +135,7 @@ mod tests {
             times: CodecTimes {
                 copy: time,
                 rounds: Rounds::default(),
-                results: variants
-                    .map(|variant| CodecResult {
-                        name: variant.name(),
-                        result: Ok(entry),
-                    })
-                    .collect(),
+                results: FormatVariant::all().into_iter().map(result).collect(),
             },
         }
     }

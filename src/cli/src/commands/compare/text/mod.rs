@@ -14,6 +14,7 @@ use leasehold_compare::table::{TableRow, format_table};
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::message::PacketEncoding;
 
+use crate::commands::compare::best::describe_best;
 use crate::commands::compare::results::{Comparison, Results};
 use crate::commands::compare::ticket;
 use crate::commands::compare::times::{main_formats, measurements, percentiles_text};
@@ -31,10 +32,8 @@ pub(super) fn of_batch(
 ) -> String {
     let overview = overview_text(subject, times, &renewals::plain_renewal(delta));
     let percentiles = percentiles_text(rounds, "format", &measurements(&main_formats(times)));
-    format!(
-        "{overview}{MORE_FLAGS}\n{percentiles}{}",
-        subject.gaps_text()
-    )
+    let gaps = subject.gaps_text();
+    format!("{overview}{MORE_FLAGS}\n{percentiles}{gaps}")
 }
 
 /// The report of `--all`.
@@ -74,7 +73,7 @@ pub(super) fn of_sweep(results: &Results, rounds: Option<u32>) -> String {
         text += &format!("{}:\n{}{percentiles}\n", batch.describe(), overview.table());
     }
     let notes = results.listing_notes.iter().cloned().chain(results.notes());
-    for sentence in notes.chain(results.describe_best()) {
+    for sentence in notes.chain(describe_best(&results.batches)) {
         text += &paragraph(&sentence);
     }
     text
@@ -131,19 +130,15 @@ fn encoding_name(encoding: PacketEncoding) -> String {
 /// The table for one sample of `--sketches`.
 pub(super) fn of_sketches(pair: &[Entry; 2], given_rounds: Option<u32>) -> String {
     let [Entry { sample, rounds, .. }, _] = pair;
-    let measured = pair
-        .each_ref()
-        .map(|entry| (entry.encoding.to_owned(), entry.measured));
+    let measure = |entry: &Entry| (entry.encoding.to_owned(), entry.measured);
+    let measured = pair.each_ref().map(measure);
+    let rows = TableRow::against_first(measured.clone());
     format!(
         "{} in {} ({}):\n{}The times are medians of {} rounds, without a network.\n{}",
         counted(sample.keys as u64, "key"),
         counted(sample.tables as u64, "table"),
         sample.kind(),
-        format_table(
-            "encoding",
-            "json",
-            &TableRow::against_first(measured.clone())
-        ),
+        format_table("encoding", "json", &rows),
         rounds.count,
         percentiles_text(given_rounds, "encoding", &measured)
     )

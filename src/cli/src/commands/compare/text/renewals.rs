@@ -14,10 +14,9 @@ pub(super) fn text(renewals: &RenewalComparison) -> String {
         Ok(series) => series,
         Err(error) => return wrapped_text(&format!("layout delta: {error}")) + "\n",
     };
+    let changed = |row: &DeltaSeries| count(row.changed as u64);
     let sizes = Table::of(series)
-        .left("leases granted\nper renewal", |row| {
-            count(row.changed as u64)
-        })
+        .left("leases granted\nper renewal", changed)
         .right("bytes per\nsnapshot", |row| {
             count(row.snapshot_bytes as u64)
         })
@@ -27,9 +26,7 @@ pub(super) fn text(renewals: &RenewalComparison) -> String {
         });
     let has_p99 = series.iter().any(|row| row.make.p99.is_some());
     let times = Table::of(series)
-        .left("leases granted\nper renewal", |row| {
-            count(row.changed as u64)
-        })
+        .left("leases granted\nper renewal", changed)
         .right("encode\nmedian", |row| rounded_time(row.make.median))
         .right("\np99", |row| p99_text(row.make))
         .only_if(has_p99)

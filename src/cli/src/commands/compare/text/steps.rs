@@ -47,8 +47,7 @@ pub(crate) fn text(sizes: &StepSizes) -> String {
                  the tables, with a count of 4 bytes.\n";
     }
     if sizes.variant == Format::CompactV2 {
-        notes += &wrapped_text(COMPACT_V2_NOTE);
-        notes.push('\n');
+        notes += &(wrapped_text(COMPACT_V2_NOTE) + "\n");
     }
     format!(
         "{table}\n\
@@ -60,17 +59,12 @@ pub(crate) fn text(sizes: &StepSizes) -> String {
 }
 
 fn line(sizes: &StepSizes, size: &StepSize) -> Line {
-    let number = size
-        .step
-        .number()
-        .map_or("+".to_owned(), |number| number.to_string());
+    let number = size.step.number();
+    let number = number.map_or("+".to_owned(), |number| number.to_string());
     let sign = if size.saved() < 0 { "-" } else { "" };
     // Gaps between partitions can make compact larger than naive.
-    let total = sizes
-        .naive
-        .checked_sub(sizes.compact())
-        .filter(|total| *total > 0);
-    let share = total.map(|total| 100.0 * size.saved() as f64 / total as f64);
+    let total = sizes.naive.saturating_sub(sizes.compact());
+    let share = (total > 0).then(|| 100.0 * size.saved() as f64 / total as f64);
     Line {
         name: format!("{number:>2} {}", size.step.name()),
         bytes: count(size.after as u64),
