@@ -225,10 +225,8 @@ impl Check {
 
     /// `scenario` is empty, or begins with a space.
     fn command(&self, scenario: &str, flags: &[(&str, String)], seed: u64) -> String {
-        let flags: String = flags
-            .iter()
-            .map(|(name, value)| flag(name, value))
-            .collect();
+        let flags = flags.iter().map(|(name, value)| flag(name, value));
+        let flags: String = flags.collect();
         let store = match self.store {
             SimulatedStore::Memory => "",
             SimulatedStore::Sled => " --store sled",
@@ -252,10 +250,7 @@ impl Check {
         }
         file::check(file, self.force, &self.given.files.except(&["html"]))?;
         // The scenario of a violation is saved later, under a name that is not known yet.
-        if file
-            .extension()
-            .is_some_and(|extension| extension == "toml")
-        {
+        if file.extension() == Some("toml".as_ref()) {
             return Err(CommandError::Usage(format!(
                 "--html {} could replace a saved scenario: use a name that ends with .html",
                 file.display()
@@ -267,14 +262,8 @@ impl Check {
     /// Builds the filter for the transcript and the HTML page from `--group`, `--node`, `--from`
     /// and `--until`.
     pub(super) fn filter(&self, scenario: &Scenario) -> Result<Filter, CommandError> {
-        let target = self
-            .node
-            .as_ref()
-            .map(|name| scenario.all_process_names().select(name));
-        if self
-            .until
-            .is_some_and(|until| self.from.unwrap_or_default() >= until)
-        {
+        let from = self.from.unwrap_or_default();
+        if self.until.is_some_and(|until| from >= until) {
             return Err(CommandError::Usage(
                 "--from must be before --until".to_owned(),
             ));
@@ -284,12 +273,12 @@ impl Check {
                 "--group: the cluster has no {group}; tables count from 1, partitions from 0"
             )));
         }
+        let select = |name: &String| scenario.all_process_names().select(name);
+        let target = self.node.as_ref().map(select).transpose();
         Ok(Filter {
             group: self.group,
-            target: target
-                .transpose()
-                .map_err(|error| CommandError::Usage(error.to_string()))?,
-            from: self.from.unwrap_or_default().floor_micros(),
+            target: target.map_err(|error| CommandError::Usage(error.to_string()))?,
+            from: from.floor_micros(),
             until: self.until.map(Duration::floor_micros),
             include_routine: self.all,
         })
@@ -300,10 +289,7 @@ impl Check {
 fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
     match scenario.objects().get(&(group.kind(), group.object())) {
         Some(partitions) => group.partition() < *partitions,
-        None => scenario
-            .operations
-            .iter()
-            .any(|operation| operation.action == Action::CreateTables),
+        None => scenario.has_any(&[Action::CreateTables]),
     }
 }
 

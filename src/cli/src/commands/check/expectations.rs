@@ -67,11 +67,8 @@ pub(crate) fn describe(result: &ExpectationResult) -> String {
 
 /// An error with a line for each expectation that has failed.
 pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandError> {
-    let unmet: Vec<_> = results
-        .iter()
-        .filter(|result| result.is_failed())
-        .map(describe)
-        .collect();
+    let failed = results.iter().filter(|result| result.is_failed());
+    let unmet: Vec<_> = failed.map(describe).collect();
     if unmet.is_empty() {
         Ok(())
     } else {
@@ -84,11 +81,8 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
 pub(crate) fn warn_of_weak_limits(results: &[ExpectationResult]) {
     for result in results.iter().filter(|result| result.is_met) {
         let rest = 100.0 - result.percentile;
-        if matches!(
-            (result.measure, result.limit),
-            (Measure::Margin, Limit::AtLeast(_))
-        ) && rest < 50.0
-        {
+        let is_minimum = matches!(result.limit, Limit::AtLeast(_));
+        if result.measure == Measure::Margin && is_minimum && rest < 50.0 {
             warn(format!(
                 "{} allows most margins to be lower: did you mean percentile = {rest:.1}?",
                 name(result)
@@ -114,11 +108,10 @@ pub(crate) fn limit(result: &ExpectationResult) -> String {
 }
 
 fn measured(result: &ExpectationResult) -> String {
-    result
-        .measured
-        .map_or("unknown (no renewal)".to_owned(), |value| {
-            quantity(value, result.unit)
-        })
+    match result.measured {
+        Some(value) => quantity(value, result.unit),
+        None => "unknown (no renewal)".to_owned(),
+    }
 }
 
 fn quantity(value: u64, unit: Unit) -> String {

@@ -53,15 +53,12 @@ impl<'a> Failure<'a> {
     pub(crate) fn describe(&self) -> String {
         let Moment { group, from, to } = self.moment;
         let partition = group.map_or(String::new(), |group| format!(" in {group}"));
+        let [start, end] = [from, to].map(|time| seconds(time.floor_millis(), 3));
         let time = if from == to {
-            format!("at {}", seconds(from.floor_millis(), 3))
+            format!("at {start}")
         } else {
             let length = precise_duration(self.moment.length());
-            format!(
-                "from {} to {}, which is {length}",
-                seconds(from.floor_millis(), 3),
-                seconds(to.floor_millis(), 3)
-            )
+            format!("from {start} to {end}, which is {length}")
         };
         format!("The {} of this seed is{partition} {time}.", self.name())
     }

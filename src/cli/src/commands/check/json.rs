@@ -75,30 +75,21 @@ impl<'a> CampaignJson<'a> {
     pub(super) fn of(report: &'a CampaignReport<'a>) -> Self {
         let summary = &report.summary;
         let measures = &summary.measures;
-        let violations = || {
-            report
-                .violations
-                .iter()
-                .map(|found| ViolationJson::of(found, report.args))
-        };
-        let operations =
-            summary
-                .operations
-                .iter()
-                .map(|(action, &(times, seeds))| OperationCount {
-                    r#do: action.name(),
-                    fault: action.is_fault(),
-                    times,
-                    seeds,
-                });
-        let checks = summary
-            .checks
-            .iter()
-            .map(|(&invariant, &(times, seeds))| CheckCount {
-                invariant,
-                times,
-                seeds,
-            });
+        let violation = |found| ViolationJson::of(found, report.args);
+        let violations = report.violations.iter().map(violation);
+        let operations = summary.operations.iter();
+        let operations = operations.map(|(action, &(times, seeds))| OperationCount {
+            r#do: action.name(),
+            fault: action.is_fault(),
+            times,
+            seeds,
+        });
+        let checks = summary.checks.iter();
+        let checks = checks.map(|(&invariant, &(times, seeds))| CheckCount {
+            invariant,
+            times,
+            seeds,
+        });
         Self {
             scenario: report.args.scenario_name(),
             version: env!("CARGO_PKG_VERSION"),
@@ -115,8 +106,8 @@ impl<'a> CampaignJson<'a> {
             trace_hash: format!("{:016x}", summary.trace_hash),
             unchecked: verdict::describe_unchecked(&report.verdict),
             expectations: &report.verdict.expectations,
-            violation: violations().next(),
-            violations: report.args.keep_going.then(|| violations().collect()),
+            violation: report.violations.first().map(violation),
+            violations: report.args.keep_going.then(|| violations.collect()),
             operations: operations.collect(),
             checks: checks.collect(),
             partition_time: summary.partition_time,
@@ -192,14 +183,12 @@ impl Measures {
         let counts = usual_counts(measures)
             .into_iter()
             .chain(fault_counts(measures));
-        let objects = measures
-            .object_outages
-            .iter()
-            .map(|(&(kind, object_id), &outage)| AffectedObject {
-                kind,
-                object_id,
-                outage,
-            });
+        let objects = measures.object_outages.iter();
+        let objects = objects.map(|(&(kind, object_id), &outage)| AffectedObject {
+            kind,
+            object_id,
+            outage,
+        });
         Self {
             distributions: distributions.into(),
             counts: counts.map(|(_, key, value)| (key, value)).collect(),

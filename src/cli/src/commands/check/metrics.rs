@@ -119,9 +119,7 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
 pub(crate) fn describe_surprises(measures: &RunMetrics) -> String {
     let mut text = String::new();
     if measures.without_majority > 0 {
-        text.push_str(
-            "Some partitions ended without a majority, so a database could not commit there.\n",
-        );
+        text += "Some partitions ended without a majority, so a database could not commit there.\n";
     }
     if let Some(first) = &measures.first_refusal {
         text.push_str(&paragraph(&format!(
@@ -138,19 +136,12 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
         return paragraph(&describe_service_without_outage(measures));
     };
     let mut text = String::new();
-    let outages = measures.long_outages;
-    if outages > 0 {
-        let _ = writeln!(
-            text,
-            "The checker saw {} of more than a second.",
-            counted(outages, "outage")
-        );
+    if measures.long_outages > 0 {
+        let outages = counted(measures.long_outages, "outage");
+        text += &format!("The checker saw {outages} of more than a second.\n");
     }
-    let _ = writeln!(
-        text,
-        "The longest outage of a partition lasted {}.",
-        precise_duration(longest)
-    );
+    let longest = precise_duration(longest);
+    text += &format!("The longest outage of a partition lasted {longest}.\n");
     if measures.unserved_at_end > 0 {
         text.push_str(&paragraph(&format!(
             "The simulation ended with {} still not served, so an outage could have lasted longer.",
@@ -167,15 +158,11 @@ fn describe_service_without_outage(measures: &RunMetrics) -> String {
         let partitions = counted(measures.unserved_at_end, "partition");
         format!("When the simulation ended, {partitions} had not been served yet.")
     } else if let Some(wait) = long_wait {
-        format!(
-            "There was no outage, but new partitions waited up to {} for a lease.",
-            precise_duration(wait)
-        )
+        let wait = precise_duration(wait);
+        format!("There was no outage, but new partitions waited up to {wait} for a lease.")
     } else if let Some(longest) = measures.planned_moves.max() {
-        format!(
-            "There was no outage. A planned move of a lease took at most {}.",
-            precise_duration(longest)
-        )
+        let longest = precise_duration(longest);
+        format!("There was no outage. A planned move of a lease took at most {longest}.")
     } else {
         "All partitions were served all the time.".to_owned()
     }
@@ -212,11 +199,8 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
     let mut objects: Vec<_> = measures.object_outages.iter().collect();
     let mut text = String::new();
     for kind in [GroupKind::Table, GroupKind::Zone] {
-        let ids: Vec<_> = objects
-            .iter()
-            .filter(|((own_kind, _), _)| *own_kind == kind)
-            .map(|((_, id), _)| *id)
-            .collect();
+        let of_kind = objects.iter().filter(|((own, _), _)| *own == kind);
+        let ids: Vec<_> = of_kind.map(|((_, id), _)| *id).collect();
         let ranges = ids
             .chunk_by(|a, b| a + 1 == *b)
             .filter_map(|ids| match ids {
@@ -225,11 +209,8 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
             });
         if !ids.is_empty() {
             let title = format!("{} affected:", counted(ids.len() as u64, object_noun(kind)));
-            let _ = writeln!(
-                text,
-                "\n{}",
-                wrapped_list([title].into_iter().chain(ranges))
-            );
+            let list = wrapped_list([title].into_iter().chain(ranges));
+            text += &format!("\n{list}\n");
         }
     }
     if objects.is_empty() {
@@ -240,10 +221,9 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
     });
     let (shown, others) = objects.split_at(objects.len().min(MAX_OBJECT_ROWS));
     let table = Table::of(shown)
-        .left("most affected", |((kind, id), _)| {
-            catalog.map_or(format!("{kind} {id}"), |catalog| {
-                catalog.object_name((*kind, *id))
-            })
+        .left("most affected", |((kind, id), _)| match catalog {
+            Some(catalog) => catalog.object_name((*kind, *id)),
+            None => format!("{kind} {id}"),
         })
         .right("partitions", |(_, outage)| match outage.partitions {
             0 => "dropped".to_owned(),

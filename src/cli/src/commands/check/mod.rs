@@ -36,7 +36,7 @@ use crate::commands::check::progress::{Interrupt, Progress};
 use crate::commands::check::report::CampaignReport;
 use crate::commands::scenarios;
 use crate::output::basis::Basis;
-use crate::output::{self, CommandError, print_message, warn};
+use crate::output::{self, CommandError, count, print_message, warn};
 
 impl Check {
     pub(crate) fn run(mut self, given: UserSettings) -> Result<(), CommandError> {
@@ -51,11 +51,7 @@ impl Check {
             Some(seed) => self.replay(&basis, seed, &interrupt)?,
             None => self.run_campaign(&basis, &interrupt)?,
         };
-        let printed = if self.trace {
-            Ok(())
-        } else {
-            self.print(&report)
-        };
+        let printed = self.print(&report);
         self.write_page(&report, &interrupt)?;
         exit_result(&report, &interrupt).and(printed)
     }
@@ -108,18 +104,16 @@ impl Check {
         }
         self.store.restrict(&mut scenario);
         scenario.validate().map_err(invalid)?;
-        let end = end_of_operations(&scenario);
+        // Operations stop at the end of the run or at the scenario's `heal`.
+        let end = run_duration(&scenario).min(scenario.heal.unwrap_or(Duration::MAX));
         self.operations
             .add_to(&mut scenario, end, EARLIER_OR_LONGER)?;
         scenario
             .validate()
             .and_then(|()| self.store.validate(&scenario))
             .map_err(invalid)?;
-        for operation in scenario
-            .operations
-            .iter()
-            .filter(|operation| operation.at >= end)
-        {
+        let operations = scenario.operations.iter();
+        for operation in operations.filter(|operation| operation.at >= end) {
             warn(format!(
                 "the run ends before {}: this operation never happens: {operation}",
                 short_duration(operation.at)
@@ -195,6 +189,9 @@ impl Check {
     }
 
     fn print(&self, report: &CampaignReport<'_>) -> Result<(), CommandError> {
+        if self.trace {
+            return Ok(());
+        }
         expectations::warn_of_weak_limits(&report.verdict.expectations);
         if self.json {
             return output::print_json(&CampaignJson::of(report));
@@ -207,22 +204,12 @@ impl Check {
     }
 }
 
-/// The time at which operations stop: the end of the run or the scenario's `heal`, whichever comes
-/// first.
-fn end_of_operations(scenario: &Scenario) -> Duration {
-    run_duration(scenario).min(scenario.heal.unwrap_or(Duration::MAX))
-}
-
 fn exit_result(report: &CampaignReport<'_>, interrupt: &Interrupt) -> Result<(), CommandError> {
-    match (report.violations.as_slice(), interrupt.signal()) {
-        ([], Some(signal)) => Err(CommandError::Stopped(signal)),
-        ([], None) => verdict::to_result(&report.verdict),
-        ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(
-            &only.result,
-        ))),
-        (several, _) => Err(CommandError::Failed(format!(
-            "{} seeds violate an invariant",
-            output::count(several.len() as u64)
-        ))),
-    }
+    let why = match (report.violations.as_slice(), interrupt.signal()) {
+        ([], Some(signal)) => return Err(CommandError::Stopped(signal)),
+        ([], None) => return verdict::to_result(&report.verdict),
+        ([only], _) => report::describe_failed_seed(&only.result),
+        (all, _) => format!("{} seeds violate an invariant", count(all.len() as u64)),
+    };
+    Err(CommandError::Failed(why))
 }

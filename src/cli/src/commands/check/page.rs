@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::commands::check::failure::{Failure, FailureMark};
 use crate::commands::check::report::{self, CampaignReport, ViolationReport};
-use crate::commands::check::text::{findings, violation_title};
+use crate::commands::check::text::{NO_BROKEN_ASSUMPTION, findings, violation_title};
 use crate::commands::check::{expectations, verdict};
 use crate::output::basis::SIMULATED;
 use crate::output::page::{Page, section};
@@ -52,11 +52,8 @@ impl SeedPage<'_> {
 
     pub(crate) fn to_html(&self) -> String {
         let violation = self.found().and_then(ViolationReport::violation);
-        let run = format!(
-            "{}, seed {}",
-            self.report.args.scenario_name(),
-            self.scenario.seed
-        );
+        let name = self.report.args.scenario_name();
+        let run = format!("{name}, seed {}", self.scenario.seed);
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
             None if self.report.verdict.has_failed_expectation() => {
@@ -140,9 +137,7 @@ impl SeedPage<'_> {
             add("sentence", "Rule", &format!("{rule}."));
             let broken = found.explanation.broken_assumptions();
             if broken.is_empty() {
-                let text =
-                    "The run breaks none of the protocol's assumptions about clocks or restores.";
-                add("", "Assumptions", text);
+                add("", "Assumptions", NO_BROKEN_ASSUMPTION);
             } else {
                 let text = broken.join("; ");
                 add("sentence bad", "Broken assumption", &format!("{text}."));

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use leasehold_embed::clock::monotonic;
-use leasehold_format::model::time::DurationExt;
 use leasehold_sim::campaign::CampaignSummary;
-use leasehold_text::duration::short_duration;
+use leasehold_text::duration::{in_seconds, short_duration};
 
-use crate::commands::check::text::operation_counts;
+use crate::commands::check::text::{count_faults, operation_counts};
 use crate::output::{CommandError, StatusLineGuard, count, counted, decimal, live, print_message};
 use crate::signals::EndSignal;
 
@@ -71,18 +70,12 @@ impl Progress {
             Some(total) => format!("{}/{}", count(summary.seeds), counted(total, "seed")),
             None => counted(summary.seeds, "seed"),
         };
-        let faults: u64 = summary
-            .operations
-            .iter()
-            .filter(|(action, _)| action.is_fault())
-            .map(|(_, (times, _))| times)
-            .sum();
-        let speed = Duration::from_secs_f64(summary.elapsed.micros() as f64 / 1e6 / seconds);
+        let speed = Duration::from_secs_f64(in_seconds(summary.elapsed) / seconds);
         format!(
             "{seeds} · {}/s · {} of cluster time per second · {}",
             decimal(summary.seeds as f64 / seconds, 1),
             short_duration(speed),
-            counted(faults, "fault"),
+            counted(count_faults(summary), "fault"),
         )
     }
 

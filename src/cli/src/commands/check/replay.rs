@@ -101,15 +101,10 @@ impl Check {
             None
         };
         let shortest = shrunk.as_ref().map_or(&drawn, |shrunk| &shrunk.scenario);
+        let outcome = shrunk.as_ref().map_or(&result, |shrunk| &shrunk.outcome);
         ViolationReport {
             scenario_file: Some(save_violation(shortest, &result)),
-            explanation: explain(
-                shortest,
-                self.store.factory(),
-                shrunk
-                    .as_ref()
-                    .map_or(&result, |shortened| &shortened.outcome),
-            ),
+            explanation: explain(shortest, self.store.factory(), outcome),
             result,
             shrunk,
         }
@@ -127,9 +122,10 @@ impl Check {
             return Ok(());
         };
         let found = report.violations.first();
+        let unmet = report.verdict.first_unmet();
         let seed = found
             .map(|found| found.result.seed)
-            .or_else(|| report.verdict.first_unmet()?.worst_seed)
+            .or_else(|| unmet?.worst_seed)
             .or(self.only_seed(&report.basis.scenario));
         let Some(seed) = seed else {
             warn("no page is written, because no seed has failed: choose one with --replay");
@@ -140,9 +136,7 @@ impl Check {
         let mut filter = self.filter(&drawn)?;
         let affected = match found {
             Some(found) => found.violation().and_then(|violation| violation.group),
-            None => report
-                .verdict
-                .first_unmet()
+            None => unmet
                 .and_then(|result| result.worst_moment?.group)
                 .or(report.summary.measures.worst_moments.most_affected_group()),
         };
@@ -155,14 +149,9 @@ impl Check {
         if interrupt.signal().is_none() {
             print_message(&format!("running seed {seed} again to draw it"));
         }
-        let record = |filter: &Filter| {
-            SeedChart::record(
-                scenario,
-                self.store.factory(),
-                filter.clone(),
-                &interrupt.is_set,
-            )
-        };
+        let store = self.store.factory();
+        let record =
+            |filter: &Filter| SeedChart::record(scenario, store, filter.clone(), &interrupt.is_set);
         let mut chart = record(&filter)?;
         // The chart of a long run leaves out early bars and events, which can be those of the
         // failure. See the test `page_of_a_long_run_keeps_an_early_failure`.
@@ -179,11 +168,9 @@ impl Check {
             warn("no page is written, because the run was interrupted");
             return Ok(());
         };
+        let mut kinds = chart.bars.iter().map(|bar| &bar.kind);
         if let Some(group) = self.group
-            && !chart
-                .bars
-                .iter()
-                .any(|bar| matches!(bar.kind, BarKind::Lease | BarKind::GroupOutage))
+            && !kinds.any(|kind| matches!(kind, BarKind::Lease | BarKind::GroupOutage))
         {
             warn(format!(
                 "{group} does not exist in the time that the page shows"
@@ -236,12 +223,8 @@ fn print_transcript(
 
 /// Repeats the run of a violation, and collects what explains it.
 fn explain(scenario: &Scenario, store: StoreFactory, result: &RunResult) -> Explanation {
-    let mut explanation = Explanation::new(
-        result
-            .violation
-            .as_ref()
-            .and_then(|violation| violation.group),
-    );
+    let violation = result.violation.as_ref();
+    let mut explanation = Explanation::new(violation.and_then(|violation| violation.group));
     // If the store can't be created, the report has no timeline.
     let _ = run(scenario, store, &AtomicBool::new(false), &mut explanation);
     explanation

@@ -1,7 +1,6 @@
 //! The results of `check`, from which the text, the JSON and the page are made, and the commands
 //! and scenario files with which a user can repeat them.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -95,11 +94,8 @@ pub(crate) struct ViolationReport {
 impl ViolationReport {
     /// The violation in the run that the report shows and that its command replays.
     pub(crate) fn violation(&self) -> Option<&Violation> {
-        self.shrunk
-            .as_ref()
-            .map_or(&self.result, |shrunk| &shrunk.outcome)
-            .violation
-            .as_ref()
+        let outcome = self.shrunk.as_ref().map(|shrunk| &shrunk.outcome);
+        outcome.unwrap_or(&self.result).violation.as_ref()
     }
 
     /// The command that prints the events which lead to the violation. It runs the shortened file
@@ -115,13 +111,10 @@ impl ViolationReport {
         };
         if let Some(violation) = self.violation() {
             if let Some(group) = violation.group {
-                let _ = write!(command, " --group {group}");
+                command += &format!(" --group {group}");
             }
-            let _ = write!(
-                command,
-                " --from {}s",
-                self.explanation.relevant_from(violation).as_secs()
-            );
+            let from = self.explanation.relevant_from(violation);
+            command += &format!(" --from {}s", from.as_secs());
         }
         command
     }

@@ -11,7 +11,7 @@ use leasehold_scenario::{Action, Source, StoreMajority};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::explanation::TimelineEntry;
-use leasehold_text::duration::short_duration;
+use leasehold_text::duration::{in_seconds, seconds, short_duration};
 
 use crate::args::shell::wrapped_command;
 use crate::commands::check::args::Check;
@@ -34,6 +34,9 @@ const GUARD_NOTE: &str = "A guard is a node's permission to serve one request. I
 /// are to list.
 const MIN_TIMELINE_LINES: usize = 5;
 
+pub(crate) const NO_BROKEN_ASSUMPTION: &str =
+    "The run breaks none of the protocol's assumptions about clocks or restores.";
+
 impl ViolationReport {
     /// What has happened, the faults, the assumptions that they break, and a timeline.
     pub(crate) fn to_text(&self, args: &Check) -> String {
@@ -47,14 +50,13 @@ impl ViolationReport {
         };
         let head = describe_violation(violation) + "\n";
         let faults_title = format!("Faults of seed {}{shortened}:\n", self.result.seed);
-        let assumptions = match self.explanation.broken_assumptions().join("; ") {
-            none if none.is_empty() => {
-                "The run breaks none of the protocol's assumptions about clocks or restores."
-                    .to_owned()
-            }
-            broken => wrapped_text(&format!(
+        let broken = self.explanation.broken_assumptions().join("; ");
+        let assumptions = if broken.is_empty() {
+            NO_BROKEN_ASSUMPTION.to_owned()
+        } else {
+            wrapped_text(&format!(
                 "The run breaks an assumption of the protocol: {broken}."
-            )),
+            ))
         };
         let subject = violation
             .group
@@ -64,25 +66,15 @@ impl ViolationReport {
             Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
             _ => String::new(),
         };
-        let _ = writeln!(
-            tail,
-            "\nTo see the events that led to the violation, run:\n{}",
-            wrapped_command(&self.replay_command(args))
-        );
+        let command = wrapped_command(&self.replay_command(args));
+        tail += &format!("\nTo see the events that led to the violation, run:\n{command}\n");
 
-        let room = MAX_LINES.saturating_sub(
-            [&head, &faults_title, &middle, &tail]
-                .iter()
-                .map(|part| part.lines().count())
-                .sum(),
-        );
-        let faults = last_lines(
-            self.explanation.operations.iter(),
-            room.saturating_sub(MIN_TIMELINE_LINES),
-        );
-        let entries = self
-            .explanation
-            .last_entries(room.saturating_sub(faults.lines().count()));
+        let fixed_lines = [&head, &faults_title, &middle, &tail].map(|part| part.lines().count());
+        let room = MAX_LINES.saturating_sub(fixed_lines.iter().sum());
+        let max_faults = room.saturating_sub(MIN_TIMELINE_LINES);
+        let faults = last_lines(self.explanation.operations.iter(), max_faults);
+        let max_entries = room.saturating_sub(faults.lines().count());
+        let entries = self.explanation.last_entries(max_entries);
         let timeline = last_lines(entries.iter(), entries.len());
         let note = if head.contains("guard") || timeline.contains("guard") {
             GUARD_NOTE
@@ -95,17 +87,15 @@ impl ViolationReport {
 
 /// The last entries in at most `max` lines of 80 columns.
 fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max: usize) -> String {
-    let (mut text, omitted) = match entries.len().saturating_sub(max) {
-        _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
-        omitted @ 1.. => (
-            format!(
-                "  ({} earlier entries are only shown with --json)\n",
-                omitted + 1
-            ),
-            omitted + 1,
-        ),
-        0 => (String::new(), 0),
-    };
+    if entries.len() == 0 {
+        return "  none\n".to_owned();
+    }
+    let mut text = String::new();
+    let mut omitted = 0;
+    if entries.len() > max {
+        omitted = entries.len() - max + 1;
+        text = format!("  ({omitted} earlier entries are only shown with --json)\n");
+    }
     for entry in entries.skip(omitted) {
         let at = entry.elapsed;
         let what = &entry.text;
@@ -176,10 +166,8 @@ fn describe_required_service(summary: &CampaignSummary) -> String {
     if time.total.is_zero() {
         return String::new();
     }
-    let percent = decimal(
-        time.demanded.millis() as f64 * 100.0 / time.total.millis() as f64,
-        1,
-    );
+    let percent = time.demanded.millis() as f64 * 100.0 / time.total.millis() as f64;
+    let percent = decimal(percent, 1);
     paragraph(&format!(
         "While faults were injected, the checker required the average partition to be served for \
          {percent} % of the time. For the rest of the time, a fault allowed an outage."
@@ -206,14 +194,10 @@ fn describe_extent(report: &CampaignReport<'_>) -> String {
         let model = report.basis.scenario.model.name();
         let _ = write!(invariants, " {model} does not promise {exempt} of them.");
     }
-    text.push_str(&paragraph(&invariants));
-    let _ = writeln!(
-        text,
-        "The trace of {} has the hash {:016x}.",
-        counted(summary.events, "event"),
-        summary.trace_hash
-    );
-    text
+    text += &paragraph(&invariants);
+    let events = counted(summary.events, "event");
+    let hash = summary.trace_hash;
+    text + &format!("The trace of {events} has the hash {hash:016x}.\n")
 }
 
 /// The report of a campaign without a violation: the answer, and then the parts that the flags ask
@@ -248,11 +232,8 @@ fn describe_answer(report: &CampaignReport<'_>) -> String {
     let summary = &report.summary;
     let mut text = paragraph(&describe_result(report));
     for unchecked in verdict::describe_unchecked(&report.verdict) {
-        let _ = writeln!(
-            text,
-            "{}",
-            wrapped_text(&format!("NOT CHECKED: {unchecked}"))
-        );
+        text += &wrapped_text(&format!("NOT CHECKED: {unchecked}"));
+        text.push('\n');
     }
     text.extend(findings(report).into_iter().map(|finding| finding.text));
     if !report.has_random_schedule() && has_few_outages(summary) {
@@ -317,13 +298,11 @@ pub(crate) fn findings(report: &CampaignReport<'_>) -> Vec<Finding> {
         findings.push(note(describe_required_service(summary)));
     } else {
         findings.push(warning(metrics::describe_surprises(measures)));
-    }
-    if let Some(node) = report.basis.scenario.driver_hosts().first()
-        && !report.has_random_schedule()
-    {
-        findings.push(note(paragraph(&format!(
-            "The driver is assumed to start on {node}, and to fail with that node."
-        ))));
+        if let Some(node) = report.basis.scenario.driver_hosts().first() {
+            findings.push(note(paragraph(&format!(
+                "The driver is assumed to start on {node}, and to fail with that node."
+            ))));
+        }
     }
     findings.push(warning(describe_store_majority(report)));
     findings.push(warning(describe_misread_batches(summary)));
@@ -347,16 +326,11 @@ fn describe_details(report: &CampaignReport<'_>) -> String {
         text.push_str(&metrics::describe_objects(measures, report.catalog()));
     }
     let _ = write!(text, "\n{}", metrics::to_text(measures));
-    if let Some(first) = measures
-        .first_refusal
-        .as_ref()
-        .filter(|_| report.has_random_schedule())
+    if let Some(first) = &measures.first_refusal
+        && report.has_random_schedule()
     {
-        let _ = write!(
-            text,
-            "\n{}",
-            paragraph(&format!("The first refusal was: {first}"))
-        );
+        text.push('\n');
+        text += &paragraph(&format!("The first refusal was: {first}"));
     }
     for (title, is_fault) in [("Injected faults", true), ("Other operations", false)] {
         let operations = operation_counts(summary, |action| action.is_fault() == is_fault);
@@ -364,13 +338,11 @@ fn describe_details(report: &CampaignReport<'_>) -> String {
             let _ = writeln!(text, "\n{title}:\n{operations}");
         }
     }
-    let unchecked = unchecked_invariants(summary);
-    if !unchecked.is_empty() {
-        let _ = writeln!(
-            text,
-            "\nThese invariants were not tested, because no event could have violated them:\n{}",
-            wrapped_list(unchecked.into_iter().map(str::to_owned))
-        );
+    let untested = summary.checks.iter().filter(|(_, (times, _))| *times == 0);
+    let untested = wrapped_list(untested.map(|(invariant, _)| invariant.name().to_owned()));
+    if !untested.is_empty() {
+        text += "\nThese invariants were not tested, because no event could have violated them:\n";
+        let _ = writeln!(text, "{untested}");
     }
     let exempt: Vec<_> = report.exemptions().collect();
     if !exempt.is_empty() {
@@ -405,20 +377,15 @@ fn describe_misread_batches(summary: &CampaignSummary) -> String {
     let Some(first) = summary.measures.first_misread else {
         return String::new();
     };
-    let batches = format!(
-        "{}, the first after {} s",
-        counted(summary.measures.misread_batches, "batch"),
-        decimal(first.micros() as f64 / 1e6, 1),
-    );
-    misread_warning(&batches) + "\n"
+    let batches = counted(summary.measures.misread_batches, "batch");
+    let first = decimal(in_seconds(first), 1);
+    misread_warning(&format!("{batches}, the first after {first} s")) + "\n"
 }
 
 /// Number of injected faults in all runs.
-fn count_faults(summary: &CampaignSummary) -> u64 {
-    let faults = summary
-        .operations
-        .iter()
-        .filter(|(action, _)| action.is_fault());
+pub(crate) fn count_faults(summary: &CampaignSummary) -> u64 {
+    let operations = summary.operations.iter();
+    let faults = operations.filter(|(action, _)| action.is_fault());
     faults.map(|(_, (times, _))| times).sum()
 }
 
@@ -450,34 +417,22 @@ fn checks_table(summary: &CampaignSummary) -> String {
         .text()
 }
 
-/// The invariants that no event of any run could violate.
-fn unchecked_invariants(summary: &CampaignSummary) -> Vec<&'static str> {
-    let unchecked = summary.checks.iter().filter(|(_, (times, _))| *times == 0);
-    unchecked.map(|(invariant, _)| invariant.name()).collect()
-}
-
 /// The violated invariant, with the group and the time.
 pub(crate) fn violation_title(violation: &Violation) -> String {
-    let seconds = violation.elapsed.millis() as f64 / 1e3;
-    let group = violation
-        .group
-        .map(|group| format!(" in {group}"))
-        .unwrap_or_default();
-    format!("{}{group} at {seconds:.3} s", violation.invariant)
+    let time = seconds(violation.elapsed.floor_millis(), 3);
+    match violation.group {
+        Some(group) => format!("{} in {group} at {time}", violation.invariant),
+        None => format!("{} at {time}", violation.invariant),
+    }
 }
 
 /// The violated invariant, and the two events that contradict each other.
 pub(crate) fn describe_violation(violation: &Violation) -> String {
-    let Violation {
-        invariant,
-        first,
-        second,
-        ..
-    } = violation;
+    let Violation { first, second, .. } = violation;
     format!(
         "VIOLATION of {}\n{}\n{}\n",
         violation_title(violation),
         wrapped_text(&format!("{first}, but {second}.")),
-        wrapped_text(&format!("The rule is: {}.", invariant.rule()))
+        wrapped_text(&format!("The rule is: {}.", violation.invariant.rule()))
     )
 }

@@ -33,10 +33,8 @@ pub(crate) fn describe_unchecked(verdict: &Verdict) -> Vec<String> {
         )
     });
     if let more @ 2.. = operations.saturating_sub(MAX_NAMED_OPERATIONS) {
-        let rest = format!(
-            "The same goes for {} more.",
-            counted(more as u64, "operation")
-        );
+        let more = counted(more as u64, "operation");
+        let rest = format!("The same goes for {more} more.");
         texts.splice(MAX_NAMED_OPERATIONS..operations, [rest]);
     }
     texts
