@@ -117,10 +117,8 @@ impl Plan {
     pub(super) fn apply_sweep(&self, models: &mut [UserSettings]) -> Result<(), CommandError> {
         for axis in self.sweep.iter().flat_map(Sweep::axes) {
             let name = axis.setting.name();
-            if models
-                .iter()
-                .any(|given| given.settings.origin(name) == Origin::Flag)
-            {
+            let is_flag = |given: &UserSettings| given.settings.origin(name) == Origin::Flag;
+            if models.iter().any(is_flag) {
                 return Err(CommandError::Usage(format!(
                     "--{name} is also in --sweep: remove one"
                 )));
@@ -138,10 +136,9 @@ impl Plan {
                     "--leases and the tables of --sweep both set the size: remove one".to_owned(),
                 ));
             }
+            let size = to_flags(&[(axis.setting, *largest)]);
             for given in &mut *models {
-                given
-                    .settings
-                    .add_layer(&to_flags(&[(axis.setting, *largest)]))?;
+                given.settings.add_layer(&size)?;
             }
         }
         Ok(())
@@ -194,15 +191,10 @@ impl Plan {
             let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
             let indexes = indexes
                 .map_err(|why| CommandError::Usage(format!("--availability-zone: {why}")))?;
-            let nodes = names
-                .nodes()
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| indexes.contains(index));
-            zones.insert(
-                number.to_string().into(),
-                nodes.map(|(_, name)| name.clone()).collect(),
-            );
+            let nodes = names.nodes().iter().enumerate();
+            let nodes = nodes.filter(|(index, _)| indexes.contains(index));
+            let nodes = nodes.map(|(_, name)| name.clone()).collect();
+            zones.insert(number.to_string().into(), nodes);
         }
         Ok(zones)
     }

@@ -66,10 +66,8 @@ impl Plan {
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         // If only the distribution zones have leases in one model, drop the tables in all models,
         // so that they are compared on the same leases.
-        if bases
-            .iter()
-            .any(|basis| basis.scenario.has_only_zone_leases())
-        {
+        let has_only_zones = |basis: &Basis| basis.scenario.has_only_zone_leases();
+        if bases.iter().any(has_only_zones) {
             for basis in &mut bases {
                 basis.scenario.cluster.tables = 0;
             }
@@ -194,10 +192,7 @@ impl Plan {
         let capacity = self.capacity(&trial.scenario)?;
         let forecast = |point: &Point| match self.trial_at(basis, point) {
             Ok(trial) => Cell::of(point, &trial, capacity),
-            Err(CommandError::Usage(why) | CommandError::Failed(why)) => {
-                Ok(Cell::invalid(point, why))
-            }
-            Err(_) => Ok(Cell::invalid(point, String::new())),
+            Err(error) => Ok(Cell::invalid(point, error.message())),
         };
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);

@@ -15,7 +15,9 @@ use maud::{Markup, html};
 
 use crate::commands::plan::chart::{Dot, scatter_plot};
 use crate::commands::plan::problems::{self, describe_lapse_causes};
-use crate::commands::plan::sweep::{OUTAGE_NOTE, TIGHT, errors, recommendation, value_text};
+use crate::commands::plan::sweep::{
+    OUTAGE_NOTE, TIGHT, errors, exceeds_any_limit, recommendation, value_text,
+};
 use crate::commands::plan::sweep_report::SweepReport;
 use crate::commands::plan::verdict::describe_exceeded;
 use crate::output::bytes;
@@ -157,7 +159,7 @@ fn legend(sweep: &Sweep, cells: &[Cell]) -> Markup {
         let text = "Framed: recommended, but at risk.";
         entries.push(("at-risk framed", text.to_owned()));
     }
-    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
+    if exceeds_any_limit(cells) {
         let text = "Striped, or a point with a red ring: a limit is exceeded within a year, so the \
                     setting is not recommended.";
         entries.push(("exceeds", text.to_owned()));
@@ -263,10 +265,8 @@ fn caption(sweep: &Sweep) -> String {
         ),
     };
     let columns = sweep.columns.as_ref().map_or(String::new(), |axis| {
-        format!(
-            " A line joins the points of one label, which differ in {}.",
-            label(axis.setting)
-        )
+        let setting = label(axis.setting);
+        format!(" A line joins the points of one label, which differ in {setting}.")
     });
     format!(
         "Each point is a combination in which leases are renewed in time, and the cluster recovers \

@@ -1,8 +1,8 @@
 //! Runs the simulations of a forecast on all cores, and shows their progress.
 
 use std::num::NonZeroUsize;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -21,21 +21,17 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in
 /// order.
-pub(super) fn simulate_all<I: Sync, T: Send>(
+pub(super) fn simulate_all<I: Sync, T: Send + Sync>(
     trial: &Trial,
     name: &str,
     inputs: &[I],
     simulate: &(dyn Fn(&I) -> Result<T, SimulationError> + Sync),
 ) -> Result<Vec<T>, CommandError> {
-    let results: Vec<_> = inputs.iter().map(|_| Mutex::new(None)).collect();
+    let results: Vec<_> = inputs.iter().map(|_| OnceLock::new()).collect();
     run_tasks(trial, name, inputs.len(), &|index| {
-        if let Ok(mut result) = results[index].lock() {
-            *result = Some(simulate(&inputs[index]));
-        }
+        results[index].get_or_init(|| simulate(&inputs[index]));
     });
-    let results = results
-        .into_iter()
-        .filter_map(|result| result.into_inner().ok()?);
+    let results = results.into_iter().filter_map(OnceLock::into_inner);
     results.collect::<Result<_, _>>().context("simulation")
 }
 

@@ -43,6 +43,11 @@ pub(crate) struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// The name of the model.
+    pub(crate) fn model(&self) -> &'static str {
+        self.trial.scenario.model.name()
+    }
+
     /// The failures with their names in tables.
     pub(crate) fn named_failures(&self) -> impl Iterator<Item = (String, &FailureCost)> {
         self.failures.iter().enumerate().map(|(index, cost)| {
@@ -96,17 +101,15 @@ pub(crate) fn describe_cluster(trial: &Trial) -> String {
 /// The leases, tables, nodes and drivers of the cluster, as the object of a sentence.
 pub(crate) fn describe_size(trial: &Trial) -> String {
     let cluster = &trial.scenario.cluster;
+    let noun = match (cluster.tables, cluster.zones) {
+        (_, 0) => "table",
+        (0, _) => "distribution zone",
+        _ => "tables and distribution zone",
+    };
     format!(
         "{} of {}, with {} and {}",
         counted(trial.state.leases.len() as u64, "lease"),
-        counted(
-            trial.state.catalog.tables().iter().count() as u64,
-            match (cluster.tables, cluster.zones) {
-                (_, 0) => "table",
-                (0, _) => "distribution zone",
-                _ => "tables and distribution zone",
-            }
-        ),
+        counted(trial.state.catalog.tables().iter().count() as u64, noun),
         counted(cluster.nodes.into(), "node"),
         counted(cluster.drivers.into(), "driver"),
     )

@@ -97,14 +97,9 @@ impl Plan {
     /// The limits of `capacity`, and the other flags of the storage forecast if they are given.
     fn storage_settings(&self, capacity: Capacity) -> Vec<ListedSetting> {
         let mut settings = Vec::new();
-        for (name, given, limit) in [
-            (
-                "max-request-bytes",
-                self.max_request_bytes,
-                capacity.max_request_bytes,
-            ),
-            ("quota-bytes", self.quota_bytes, capacity.quota_bytes),
-        ] {
+        let request = (self.max_request_bytes, capacity.max_request_bytes);
+        let quota = (self.quota_bytes, capacity.quota_bytes);
+        for (name, (given, limit)) in [("max-request-bytes", request), ("quota-bytes", quota)] {
             let size = limit.map_or("none".to_owned(), |limit| bytes(limit as f64));
             settings.push(ListedSetting {
                 name,
@@ -119,13 +114,11 @@ impl Plan {
                 format!("{rate} (no effect)")
             }
         };
+        let age = (!self.age.is_zero()).then(|| duration_text(self.age));
         for (name, value) in [
             ("tables-per-day", self.tables_per_day.map(rate_text)),
             ("zones-per-day", self.zones_per_day.map(rate_text)),
-            (
-                "age",
-                (!self.age.is_zero()).then(|| duration_text(self.age)),
-            ),
+            ("age", age),
         ] {
             settings.extend(value.map(|value| ListedSetting {
                 name,

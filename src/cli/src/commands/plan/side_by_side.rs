@@ -25,14 +25,12 @@ type Row = (String, String);
 pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     let mut sections = Vec::new();
     for report in reports {
-        let title = format!("With the model {}", name(report));
+        let title = format!("With the model {}", report.model());
         sections.push(heading(&title) + &verdict::of_report(report).text());
     }
     sections.push(verdict::sources_of_reports(reports));
-    let assumptions = reports
-        .iter()
-        .find_map(|report| verdict::assumptions(report.basis, SIMULATED));
-    sections.extend(assumptions.as_deref().map(paragraph));
+    let assumptions = |report: &Report<'_>| verdict::assumptions(report.basis, SIMULATED);
+    sections.extend(reports.iter().find_map(assumptions));
     sections.push(MARGIN.to_text() + &section(reports, "", margin));
     let tolerances = section(reports, "first lease lapses at", |report| {
         report.tolerances.iter().map(describe_tolerance).collect()
@@ -42,7 +40,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     sections.extend(failure_sections(reports));
     sections.push(heading("Bytes stored") + &section(reports, "", sizes));
     for report in reports {
-        let title = format!("When a limit is exceeded in {}", name(report));
+        let title = format!("When a limit is exceeded in {}", report.model());
         sections.push(heading(&title) + &report.limits());
     }
     sections.push(settings_section(reports));
@@ -67,11 +65,9 @@ fn failure_sections(reports: &[Report<'_>]) -> Vec<String> {
         notes,
         model_notes(reports),
     ];
-    sections.extend(
-        reports
-            .iter()
-            .map(|report| configuration_keys(report.trial)),
-    );
+    for report in reports {
+        sections.push(configuration_keys(report.trial));
+    }
     sections
 }
 
@@ -86,20 +82,13 @@ fn settings_section(reports: &[Report<'_>]) -> String {
     text
 }
 
-fn name(report: &Report<'_>) -> &'static str {
-    report.trial.scenario.model.name()
-}
-
 /// A printed table with a column for each model. `rows` must return the same labels for every
 /// report, or nothing. The columns have fixed widths if the values fit, so that successive tables
 /// line up.
 fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Vec<Row>) -> String {
     let columns: Vec<_> = reports.iter().map(rows).collect();
-    let labels = columns
-        .iter()
-        .find(|rows| !rows.is_empty())
-        .into_iter()
-        .flatten();
+    let labels = columns.iter().find(|rows| !rows.is_empty());
+    let labels = labels.into_iter().flatten();
     let lines = labels.enumerate().map(|(index, (label, _))| {
         let values = columns
             .iter()
@@ -113,28 +102,21 @@ fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Ve
     } else {
         format!("{title:32}")
     };
-    let header: Vec<_> = [&*title]
-        .into_iter()
-        .chain(reports.iter().map(|report| name(report)))
-        .collect();
+    let mut header = vec![&*title];
+    header.extend(reports.iter().map(|report| report.model()));
     table(&header, lines)
 }
 
 fn settings(report: &Report<'_>) -> Vec<Row> {
-    let mut rows = vec![(
-        "leases".to_owned(),
-        count(report.trial.state.leases.len() as u64),
-    )];
+    let leases = count(report.trial.state.leases.len() as u64);
+    let mut rows = vec![("leases".to_owned(), leases)];
     let settings = report.settings.settings.iter();
     for setting in settings.filter(|setting| setting.name != "model") {
         // `store-latency` can have several percentiles, separated by commas. Each gets its own
         // line.
-        rows.extend(
-            setting
-                .value
-                .split(',')
-                .map(|part| (setting.name.to_owned(), part.to_owned())),
-        );
+        for part in setting.value.split(',') {
+            rows.push((setting.name.to_owned(), part.to_owned()));
+        }
     }
     rows
 }
@@ -161,15 +143,10 @@ fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
         rows.push((name, range(cost.outage)));
         let terms = PART_NAMES.map(|term| format!("  {term}"));
         rows.extend(terms.into_iter().zip(outage_parts(&cost.outage.worst)));
-        if all
-            .iter()
-            .filter_map(|report| report.failures.get(index))
-            .any(|cost| cost.without_failover.is_some())
-        {
-            rows.push((
-                WITHOUT_FAILOVER.to_owned(),
-                cost.without_failover.map_or("-".to_owned(), range),
-            ));
+        let mut costs = all.iter().filter_map(|report| report.failures.get(index));
+        if costs.any(|cost| cost.without_failover.is_some()) {
+            let outage = cost.without_failover.map_or("-".to_owned(), range);
+            rows.push((WITHOUT_FAILOVER.to_owned(), outage));
         }
     }
     rows
@@ -187,19 +164,16 @@ fn range(OutageRange { best, worst }: OutageRange) -> String {
 }
 
 fn sizes(report: &Report<'_>) -> Vec<Row> {
-    let sizes = report.storage.chosen().into_iter().flat_map(|cost| {
-        [
-            ("batch of a renewal", cost.bytes_per_renewal),
-            ("stored in the next day", cost.bytes_per_day),
-            (
-                "  of that, keys and bookkeeping",
-                cost.bookkeeping_bytes_per_day,
-            ),
-            ("sent in the next day", cost.sent_bytes_per_day),
-            ("kept as history", cost.bytes_retained),
-        ]
-    });
-    sizes
-        .map(|(name, size)| (name.to_owned(), bytes(size as f64)))
-        .collect()
+    let Some(cost) = report.storage.chosen() else {
+        return Vec::new();
+    };
+    let row = |name: &str, size: u64| (name.to_owned(), bytes(size as f64));
+    let bookkeeping = cost.bookkeeping_bytes_per_day;
+    vec![
+        row("batch of a renewal", cost.bytes_per_renewal),
+        row("stored in the next day", cost.bytes_per_day),
+        row("  of that, keys and bookkeeping", bookkeeping),
+        row("sent in the next day", cost.sent_bytes_per_day),
+        row("kept as history", cost.bytes_retained),
+    ]
 }

@@ -12,19 +12,13 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     let sources = verdict::sources_of_reports(reports);
     if let [report] = reports {
         let answer = verdict::of_report(report).text();
-        return of_answer(
-            &answer,
-            &sources,
-            report.basis,
-            &(describe_cluster(report.trial) + &report.settings.to_short_text()),
-            SIMULATED,
-        );
+        let settings = describe_cluster(report.trial) + &report.settings.to_short_text();
+        return of_answer(&answer, &sources, report.basis, &settings, SIMULATED);
     }
     let mut text = verdict::of_models(reports);
     for report in reports {
-        let model = report.trial.scenario.model.name();
         let answer = verdict::of_report(report).text();
-        text += &format!("With the model {model}:\n{answer}\n");
+        text += &format!("With the model {}:\n{answer}\n", report.model());
     }
     let has_assumptions = reports
         .iter()

@@ -9,11 +9,10 @@ use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::storage::LimitKind;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Value, to_flags};
-use leasehold_sim::plan::trial::Trial;
 use leasehold_text::duration::in_seconds;
 
 use crate::commands::plan::problems::describe_lapse_causes;
-use crate::commands::plan::report::{self, heading};
+use crate::commands::plan::report::heading;
 use crate::output::basis::{Basis, SIMULATED};
 use crate::output::{CommandError, Table, bytes, count, paragraph, table};
 
@@ -57,18 +56,6 @@ pub(crate) fn fixed_settings(
     Ok(fixed)
 }
 
-/// The size of the cluster, in one sentence. `trial` has the largest of the swept sizes.
-pub(crate) fn describe_cluster(trial: &Trial, sweep: &Sweep) -> String {
-    if sweep.axes().any(|axis| axis.setting.is_count()) {
-        paragraph(&format!(
-            "The largest cluster has {}.",
-            report::describe_size(trial)
-        ))
-    } else {
-        report::describe_cluster(trial)
-    }
-}
-
 /// The words for one value of a setting in a sentence.
 pub(crate) const fn noun(setting: Setting) -> &'static str {
     match setting {
@@ -96,12 +83,13 @@ pub(crate) fn recommendation(sweep: &Sweep) -> String {
     format!("{subject} that is not tight, exceeds no limit, and recovers from the crash of a node")
 }
 
+pub(crate) fn exceeds_any_limit(cells: &[Cell]) -> bool {
+    cells.iter().any(|cell| cell.exceeded_limit.is_some())
+}
+
 /// The different reasons why cells are invalid.
 pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
-    cells
-        .iter()
-        .filter_map(|cell| cell.error.as_ref())
-        .collect()
+    cells.iter().flat_map(|cell| &cell.error).collect()
 }
 
 /// The table that `--sweep` prints without `--all`. If one setting is swept, it has all figures. If
@@ -115,7 +103,7 @@ pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
             .right("longest outage, s", |(_, cell)| outage(cell))
             .right("stored in the next day", |(_, cell)| stored(cell))
             .right("exceeded", |(_, cell)| exceeded_limit(cell))
-            .only_if(cells.iter().any(|cell| cell.exceeded_limit.is_some()));
+            .only_if(exceeds_any_limit(cells));
         return table.text() + SHORT_LEGEND + problem_legend(cells);
     };
     format!(
@@ -136,33 +124,22 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
         let grid = grid(sweep, cells, value);
         format!("\n{}{columns}\n{grid}", heading(title))
     };
-    let mut text = section(
-        "Margin of a renewal before its delivery to the holder, in seconds",
-        &margin_and_limit,
-    );
-    text += &legend(sweep, cells);
-    text += &section(
-        "Longest outage after the crash of a node, in seconds",
-        &outage,
-    );
-    text.push('\n');
-    text += &paragraph(OUTAGE_NOTE);
+    let title = "Margin of a renewal before its delivery to the holder, in seconds";
+    let mut text = section(title, &margin_and_limit) + &legend(sweep, cells);
+    let title = "Longest outage after the crash of a node, in seconds";
+    text += &(section(title, &outage) + "\n" + &paragraph(OUTAGE_NOTE));
     text += &section("Bytes stored in the next day", &stored);
-    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
-        text += &section(
-            "The first limit that is exceeded within a year",
-            &exceeded_limit,
-        );
+    if exceeds_any_limit(cells) {
+        let title = "The first limit that is exceeded within a year";
+        text += &section(title, &exceeded_limit);
     }
     text
 }
 
 /// Explains the marks in the tables.
 fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
-    let mut text = format!(
-        "\n{}! is tight: {TIGHT}.\n",
-        paragraph(&format!("* is recommended: {}.", recommendation(sweep)))
-    );
+    let recommended = paragraph(&format!("* is recommended: {}.", recommendation(sweep)));
+    let mut text = format!("\n{recommended}! is tight: {TIGHT}.\n");
     if let Some(causes) = describe_lapse_causes(cells, Verdict::MayLapse) {
         text += &paragraph(&format!("? may lapse: {causes}."));
     }
@@ -181,7 +158,7 @@ fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
 
 /// Explains the mark of [`margin_and_limit`]. Empty if no cell has that mark.
 fn limit_legend(cells: &[Cell]) -> &'static str {
-    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
+    if exceeds_any_limit(cells) {
         "# exceeds a limit within a year, so it is not recommended.\n"
     } else {
         ""
@@ -205,12 +182,10 @@ fn has_other_problem(cell: &Cell) -> bool {
 
 /// The margin in a table that has no column for the exceeded limits.
 fn margin_and_limit(cell: &Cell) -> String {
-    let mark = if cell.exceeded_limit.is_some() {
-        "#"
-    } else {
-        ""
-    };
-    format!("{mark}{}", margin(cell))
+    match cell.exceeded_limit {
+        Some(_) => format!("#{}", margin(cell)),
+        None => margin(cell),
+    }
 }
 
 fn margin(cell: &Cell) -> String {
@@ -266,10 +241,8 @@ fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> Strin
     };
     let tables = |columns: usize| {
         let tables = names.chunks(columns).enumerate().map(|(part, names)| {
-            let header: Vec<_> = [sweep.rows.setting.name()]
-                .into_iter()
-                .chain(names.iter().map(String::as_str))
-                .collect();
+            let mut header = vec![sweep.rows.setting.name()];
+            header.extend(names.iter().map(String::as_str));
             let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
             let rows = rows.map(|(name, row)| {
                 let values = row.iter().skip(part * columns).take(columns).map(value);

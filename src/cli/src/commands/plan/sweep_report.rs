@@ -7,7 +7,7 @@ use leasehold_sim::plan::trial::Trial;
 
 use crate::commands::plan::settings::ListedSettings;
 use crate::commands::plan::verdict::{self, Statements};
-use crate::commands::plan::{summary, sweep, sweep_verdict};
+use crate::commands::plan::{report, summary, sweep, sweep_verdict};
 use crate::output::basis::Basis;
 use crate::output::paragraph;
 
@@ -36,28 +36,25 @@ impl SweepReport<'_> {
 
     /// A paragraph if any setting is assumed. Otherwise empty.
     pub(crate) fn assumptions(&self) -> String {
-        let assumptions = verdict::assumptions(self.basis, &self.fixed);
-        assumptions.as_deref().map(paragraph).unwrap_or_default()
+        verdict::assumptions(self.basis, &self.fixed).unwrap_or_default()
     }
 
+    /// The size of the cluster, in one sentence.
     pub(crate) fn describe_cluster(&self) -> String {
-        sweep::describe_cluster(self.trial, self.sweep)
+        if self.sweep.axes().any(|axis| axis.setting.is_count()) {
+            let size = report::describe_size(self.trial);
+            paragraph(&format!("The largest cluster has {size}."))
+        } else {
+            report::describe_cluster(self.trial)
+        }
     }
 
     /// The answer without `--all`.
     pub(crate) fn to_short_text(&self) -> String {
         let table = sweep::overview(self.sweep, &self.cells);
-        summary::of_answer(
-            &format!("{}\n{table}", self.statements().text()),
-            &self.sources(),
-            self.basis,
-            &format!(
-                "{}{}",
-                self.describe_cluster(),
-                self.settings.to_short_text()
-            ),
-            &self.fixed,
-        )
+        let answer = format!("{}\n{table}", self.statements().text());
+        let settings = self.describe_cluster() + &self.settings.to_short_text();
+        summary::of_answer(&answer, &self.sources(), self.basis, &settings, &self.fixed)
     }
 
     /// The answer with `--all`.

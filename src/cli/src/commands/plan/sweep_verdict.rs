@@ -31,10 +31,8 @@ pub(super) fn of_sweep(trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Statemen
     statements.extend(node_crashes(cells));
     let sizes = cells.iter().filter_map(|cell| cell.bytes_per_day);
     if let Some(mut amount) = range(sizes, |size| bytes(size as f64)) {
-        if cells
-            .iter()
-            .any(|cell| cell.verdict == Some(Verdict::Lapses))
-        {
+        let lapses = |cell: &Cell| cell.verdict == Some(Verdict::Lapses);
+        if cells.iter().any(lapses) {
             amount += " or more";
         }
         statements.push(Statement::normal(stored_in_next_day(trial, &amount)));
@@ -152,10 +150,8 @@ fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
     let mut statements = Vec::new();
     let outages = cells.iter().filter_map(|cell| cell.node_outage);
     if let Some(time) = range(outages, rounded_duration) {
-        let has_endless = cells
-            .iter()
-            .any(|cell| cell.problems.contains(&Problem::NoRecovery));
-        let condition = if has_endless {
+        let is_endless = |cell: &Cell| cell.problems.contains(&Problem::NoRecovery);
+        let condition = if cells.iter().any(is_endless) {
             " and the cluster recovers"
         } else {
             ""
@@ -180,11 +176,10 @@ fn node_crashes(cells: &[Cell]) -> Vec<Statement> {
 fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String) -> Option<String> {
     let min = text(values.clone().min()?);
     let max = text(values.max()?);
-    Some(if min == max {
-        max
-    } else {
-        format!("{min} to {max}")
-    })
+    if min == max {
+        return Some(max);
+    }
+    Some(format!("{min} to {max}"))
 }
 
 /// A sentence that names the shortest swept lease interval that can be recommended at every value

@@ -80,44 +80,28 @@ impl Section {
 
 /// The whole text of a forecast for one model.
 pub(super) fn of_report(report: &Report<'_>) -> String {
-    let mut cluster = describe_cluster(report.trial);
-    if let Some(assumptions) = verdict::assumptions(report.basis, SIMULATED) {
-        cluster += &paragraph(&assumptions);
-    }
-    let sources = verdict::sources_of_reports(std::slice::from_ref(report));
-    [
+    let assumptions = verdict::assumptions(report.basis, SIMULATED).unwrap_or_default();
+    let mut sections = vec![
         verdict::of_report(report).text(),
-        sources,
-        cluster,
-        report.details(),
-    ]
-    .join("\n")
+        verdict::sources_of_reports(std::slice::from_ref(report)),
+        describe_cluster(report.trial) + &assumptions,
+        MARGIN.to_text() + &report.margin(),
+        TOLERANCES.to_text() + &report.tolerances() + &report.tolerance_note(),
+    ];
+    sections.extend(report.failures());
+    sections.extend([
+        heading("Bytes stored") + &report.sizes(),
+        heading("When a limit is exceeded") + &report.limits(),
+        report.settings.to_text(),
+    ]);
+    sections.join("\n")
 }
 
 impl Report<'_> {
-    /// The sections that follow the verdict.
-    pub(crate) fn details(&self) -> String {
-        let mut sections = vec![
-            MARGIN.to_text() + &self.margin(),
-            TOLERANCES.to_text() + &self.tolerances() + &self.tolerance_note(),
-        ];
-        sections.extend(self.failures());
-        sections.extend([
-            heading("Bytes stored") + &self.sizes(),
-            heading("When a limit is exceeded") + &self.limits(),
-            self.settings.to_text(),
-        ]);
-        sections.join("\n")
-    }
-
     fn margin(&self) -> String {
         let margin = &self.margin;
-        let timings = &self.trial.scenario.timings;
-        let mut rows = vec![(
-            "  lease interval".to_owned(),
-            SignedDuration::from(timings.lease_interval),
-            "",
-        )];
+        let interval = SignedDuration::from(self.trial.scenario.timings.lease_interval);
+        let mut rows = vec![("  lease interval".to_owned(), interval, None)];
         for (term, time) in margin.terms {
             let name = match term {
                 Term::RenewalPoint => "wait until the renewal is due",
@@ -126,34 +110,18 @@ impl Report<'_> {
                 Term::Store => "slowest write of the store",
                 Term::ClockSkew => "allowed clock skew",
             };
-            rows.push((
-                format!("- {name}"),
-                time.into(),
-                if term == margin.largest_term {
-                    "(limits the margin most)"
-                } else {
-                    ""
-                },
-            ));
+            let note = (term == margin.largest_term).then_some("(limits the margin most)");
+            rows.push((format!("- {name}"), time.into(), note));
         }
-        rows.push((
-            "= margin".to_owned(),
-            margin.left,
-            if margin.left < margin.delivery.into() {
-                "(leases can lapse)"
-            } else {
-                ""
-            },
-        ));
+        let note = (margin.left < margin.delivery.into()).then_some("(leases can lapse)");
+        rows.push(("= margin".to_owned(), margin.left, note));
         let sum = Table::of(&rows)
             .left("  step", |(name, ..)| name.clone())
             .right("time", |(_, time, _)| seconds(*time, 3))
-            .left("", |(.., note)| (*note).to_owned());
+            .left("", |(.., note)| note.unwrap_or_default().to_owned());
         let result = if margin.has_lapsed {
-            format!(
-                "partitions were not served for {} of the time",
-                percent(margin.unserved_percent)
-            )
+            let unserved = percent(margin.unserved_percent);
+            format!("partitions were not served for {unserved} of the time")
         } else {
             "no lease lapsed".to_owned()
         };
@@ -199,17 +167,16 @@ impl Report<'_> {
     /// Explains the tolerances of a cluster whose leases lapse without any disturbance. Empty for
     /// other clusters.
     pub(crate) fn tolerance_note(&self) -> String {
-        match self.margin.lapse_cause {
-            Some(cause) if self.margin.lapses_at_p99 => {
-                let note = format!(
-                    "These simulations give each message the longest delay. Leases then lapse \
-                     without any disturbance, because {}.",
-                    describe_lapse_cause(cause)
-                );
-                format!("\n{}", paragraph(&note))
-            }
-            _ => String::new(),
-        }
+        let margin = &self.margin;
+        let Some(cause) = margin.lapse_cause.filter(|_| margin.lapses_at_p99) else {
+            return String::new();
+        };
+        let note = format!(
+            "These simulations give each message the longest delay. Leases then lapse without any \
+             disturbance, because {}.",
+            describe_lapse_cause(cause)
+        );
+        format!("\n{}", paragraph(&note))
     }
 
     /// The sections on the outages after each failure. `None` if no failure was simulated.
@@ -218,12 +185,10 @@ impl Report<'_> {
             return None;
         }
         let (kind, id) = self.trial.largest_object()?;
-        let name = self.trial.state.catalog.object_name((kind, id));
-        let name = if name.chars().count() <= MAX_OBJECT_WIDTH {
-            name
-        } else {
-            format!("{kind} {id}")
-        };
+        let mut name = self.trial.state.catalog.object_name((kind, id));
+        if name.chars().count() > MAX_OBJECT_WIDTH {
+            name = format!("{kind} {id}");
+        }
         let largest = format!("{name}\nback after");
         let header = [
             "failure",
@@ -239,12 +204,9 @@ impl Report<'_> {
                 .map(|range| outage_row(WITHOUT_FAILOVER.to_owned(), range));
             [outage_row(name, cost.outage)].into_iter().chain(apart)
         });
-        let terms = self.named_failures().map(|(name, cost)| {
-            [name]
-                .into_iter()
-                .chain(outage_parts(&cost.outage.worst))
-                .collect()
-        });
+        let terms = self
+            .named_failures()
+            .map(|(name, cost)| [&[name][..], &outage_parts(&cost.outage.worst)].concat());
         let noun = object_noun(kind);
         let legend = paragraph(&format!(
             "The last two columns count from the failure. The rows show the busiest node, and \
@@ -264,7 +226,7 @@ impl Report<'_> {
     /// A paragraph for each failure that stops the store or may stop it, because it hits too many
     /// of the store's voters.
     pub(crate) fn store_notes(&self) -> String {
-        let model = self.trial.scenario.model.name();
+        let model = self.model();
         let notes = self.named_failures().filter_map(|(name, cost)| {
             let consequence = match cost.store_majority {
                 StoreMajority::Kept => return None,
@@ -293,23 +255,18 @@ impl Report<'_> {
                 continue;
             };
             if short_name(nodes).is_none() {
-                let items = [format!("Nodes in \"{name}\":")]
-                    .into_iter()
-                    .chain(nodes.iter().map(|node| node.to_string()));
-                let _ = writeln!(notes, "{}", wrapped_list(items));
+                let title = format!("Nodes in \"{name}\":");
+                let names = nodes.iter().map(|node| node.to_string());
+                notes += &(wrapped_list([title].into_iter().chain(names)) + "\n");
             }
+            let minority = "without a majority of their replicas";
             for (partitions, what) in [
                 (cost.without_replica, "without any replica"),
-                (
-                    cost.without_majority,
-                    "without a majority of their replicas",
-                ),
+                (cost.without_majority, minority),
             ] {
                 if partitions > 0 {
-                    notes.push_str(&paragraph(&format!(
-                        "The failure \"{name}\" leaves {} {what}.",
-                        counted(partitions as u64, "partition")
-                    )));
+                    let lost = counted(partitions as u64, "partition");
+                    notes += &paragraph(&format!("The failure \"{name}\" leaves {lost} {what}."));
                 }
             }
             if !cost.objects_without_failover.is_empty() {
@@ -326,20 +283,13 @@ impl Report<'_> {
         if ranges.any(|range| range.worst.lost > 0) {
             notes.push_str("An outage with no end lasts until the failed nodes are restarted.\n");
         }
-        if self
-            .failures
-            .iter()
-            .any(|failure| failure.without_majority > 0)
-        {
-            notes.push_str(
-                "In a database, a partition without a majority can't commit, even with a lease.\n",
-            );
+        if self.failures.iter().any(|cost| cost.without_majority > 0) {
+            notes +=
+                "In a database, a partition without a majority can't commit, even with a lease.\n";
         }
         let cluster = self.trial.scenario.cluster;
         if self.trial.scenario.availability_zones.is_empty() {
-            notes.push_str(
-                "To forecast the loss of an availability zone, add --availability-zone.\n",
-            );
+            notes += "To forecast the loss of an availability zone, add --availability-zone.\n";
         }
         let catalog = &self.trial.state.catalog;
         let is_spread = catalog.members().has_availability_zones()
@@ -411,44 +361,35 @@ impl Report<'_> {
         };
         let request = header("request limit", capacity.max_request_bytes);
         let quota = header("quota", capacity.quota_bytes);
-        let cell = |crossing: Option<Crossing>| {
-            crossing
-                .map(|crossing| self.crossing(crossing))
-                .unwrap_or_default()
+        let cell =
+            |crossing: Option<Crossing>| crossing.map_or(String::new(), |at| self.crossing(at));
+        let formats = || Table::of(&self.storage.formats).left("format (* in use)", format_name);
+        let any_limit = capacity.max_request_bytes.or(capacity.quota_bytes);
+        let mut text = if any_limit.is_some() {
+            formats()
+                .right(&request, |cost| cell(cost.request_limit))
+                .only_if(capacity.max_request_bytes.is_some())
+                .right(&quota, |cost| cell(cost.quota))
+                .only_if(capacity.quota_bytes.is_some())
+                .text()
+        } else {
+            "No limits are set. You can set them with --max-request-bytes or --quota-bytes."
+                .to_owned()
         };
-        let mut text = match capacity.max_request_bytes.or(capacity.quota_bytes) {
-            None => {
-                "No limits are set. You can set them with --max-request-bytes or --quota-bytes.\n"
-                    .to_owned()
-            }
-            Some(_) => {
-                Table::of(&self.storage.formats)
-                    .left("format (* in use)", format_name)
-                    .right(&request, |cost| cell(cost.request_limit))
-                    .only_if(capacity.max_request_bytes.is_some())
-                    .right(&quota, |cost| cell(cost.quota))
-                    .only_if(capacity.quota_bytes.is_some())
-                    .text()
-                    + "\n"
-            }
-        };
+        text.push('\n');
         if ForecastRules::of(scenario.model).has_partition_limit {
-            text += &Table::of(&self.storage.formats)
-                .left("format (* in use)", format_name)
+            let exceeded = format!("which is exceeded at\n{objects}{with_dates}");
+            text += &formats()
                 .right("a real driver accepts\npartitions", |cost| {
                     count(cost.partition_limit.map_or(0, |crossing| crossing.limit))
                 })
-                .right(
-                    &format!("which is exceeded at\n{objects}{with_dates}"),
-                    |cost| cell(cost.partition_limit),
-                )
+                .right(&exceeded, |cost| cell(cost.partition_limit))
                 .text();
             text.push('\n');
         }
         if scenario.has_only_zone_leases() {
-            text.push_str(
-                "New tables add no leases, because they use the leases of a distribution zone.\n",
-            );
+            text +=
+                "New tables add no leases, because they use the leases of a distribution zone.\n";
         }
         let Some(rate) = capacity.tables_per_day else {
             return text
@@ -471,9 +412,7 @@ impl Report<'_> {
             (None, Some(days)) => format!("after {}", days_text(days)),
             (Some(tables), None) => tables,
             (Some(tables), Some(days)) if days > MAX_DAYS => format!("{tables}, >100 years"),
-            (Some(tables), Some(days)) => {
-                format!("{tables}, {}", self.date_after(days))
-            }
+            (Some(tables), Some(days)) => format!("{tables}, {}", self.date_after(days)),
         }
     }
 }
@@ -562,6 +501,9 @@ pub(crate) fn outage_time(time: Duration) -> String {
 /// The formatted durations of the phases of an outage, in the order of [`PART_NAMES`]. If the
 /// outage has no end, all four are dashes.
 pub(crate) fn outage_parts(impact: &Impact) -> [String; 4] {
+    if impact.lost > 0 {
+        return [Duration::ZERO; 4].map(outage_time);
+    }
     let terms = impact.terms;
     [
         terms.detection,
@@ -569,13 +511,7 @@ pub(crate) fn outage_parts(impact: &Impact) -> [String; 4] {
         terms.skew,
         terms.negotiation,
     ]
-    .map(|time| {
-        outage_time(if impact.lost == 0 {
-            time
-        } else {
-            Duration::ZERO
-        })
-    })
+    .map(outage_time)
 }
 
 /// The table of the settings that change each part of an outage.
@@ -589,12 +525,8 @@ pub(crate) fn configuration_keys(trial: &Trial) -> String {
         keys.skew,
         keys.negotiation,
     ]) {
-        rows.push((
-            term,
-            *keys
-                .first()
-                .unwrap_or(&"none (it depends on fixed ticks and on the store)"),
-        ));
+        let none = "none (it depends on fixed ticks and on the store)";
+        rows.push((term, keys.first().copied().unwrap_or(none)));
         rows.extend(keys.iter().skip(1).map(|key| ("", *key)));
     }
     rows.extend(keys.lost_offer.iter().map(|key| ("a lost offer", *key)));
@@ -611,14 +543,10 @@ pub(crate) fn configuration_keys(trial: &Trial) -> String {
 }
 
 fn format_name(cost: &FormatCost) -> String {
-    let deltas = if cost.layout == Layout::Delta {
-        ", deltas"
-    } else {
-        ""
+    let deltas = match cost.layout {
+        Layout::Delta => ", deltas",
+        Layout::Full => "",
     };
-    format!(
-        "{}{deltas}{}",
-        cost.format,
-        if cost.is_chosen { " *" } else { "" }
-    )
+    let mark = if cost.is_chosen { " *" } else { "" };
+    format!("{}{deltas}{mark}", cost.format)
 }

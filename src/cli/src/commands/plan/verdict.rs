@@ -73,10 +73,8 @@ impl Statements {
         Self(statements)
     }
 
-    fn severity(&self) -> Severity {
-        self.0
-            .first()
-            .map_or(Severity::Normal, |statement| statement.severity)
+    fn severity(&self) -> Option<Severity> {
+        Some(self.0.first()?.severity)
     }
 
     /// Each statement begins on a new line.
@@ -105,7 +103,10 @@ pub(crate) fn of_report(report: &Report<'_>) -> Statements {
     let problems = Problem::of_settings(report.trial);
     let mut statements = Vec::new();
     if problems.contains(&Problem::UnsafeDrift) {
-        statements.push(unsafe_drift());
+        statements.push(Statement::broken(format!(
+            "These settings are UNSAFE: with a clock-drift above {MAX_DRIFT_PPM} ppm, two nodes \
+             can serve the same partition."
+        )));
     }
     statements.push(renewals(report, has_broken(&limits)));
     statements.extend(node_crash(report));
@@ -129,8 +130,8 @@ pub(crate) fn of_models(reports: &[Report<'_>]) -> String {
     ] {
         let models: Vec<_> = reports
             .iter()
-            .filter(|report| of_report(report).severity() == severity)
-            .map(|report| report.trial.scenario.model.name())
+            .filter(|report| of_report(report).severity() == Some(severity))
+            .map(|report| report.model())
             .collect();
         if !models.is_empty() {
             let noun = if models.len() == 1 { "model" } else { "models" };
@@ -142,9 +143,8 @@ pub(crate) fn of_models(reports: &[Report<'_>]) -> String {
 }
 
 pub(super) fn has_broken(statements: &[Statement]) -> bool {
-    statements
-        .iter()
-        .any(|statement| statement.severity == Severity::Broken)
+    let is_broken = |statement: &Statement| statement.severity == Severity::Broken;
+    statements.iter().any(is_broken)
 }
 
 /// The start of the sentence that says that leases are renewed in time. The simulations ignore size
@@ -196,20 +196,11 @@ pub(crate) fn sources(forecasts: &[(&Trial, Capacity)]) -> String {
     paragraph(&text)
 }
 
-/// A statement if any of the settings with these names is assumed.
+/// A paragraph if any of the settings with these names is assumed.
 pub(crate) fn assumptions(basis: &Basis, names: &[&str]) -> Option<String> {
-    basis.assumes_any(names).then(|| {
-        "This forecast rests on assumed settings. They are marked with * under \"Settings\" below, \
-         so check them against your cluster."
-            .to_owned()
-    })
-}
-
-fn unsafe_drift() -> Statement {
-    Statement::broken(format!(
-        "These settings are UNSAFE: with a clock-drift above {MAX_DRIFT_PPM} ppm, two nodes can \
-         serve the same partition."
-    ))
+    let text = "This forecast rests on assumed settings. They are marked with * under \"Settings\" \
+                below, so check them against your cluster.";
+    basis.assumes_any(names).then(|| paragraph(text))
 }
 
 /// A warning if real Ignite nodes could read wrong holders from a batch.
@@ -241,10 +232,9 @@ fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
     let reason = describe_lapse_cause(cause);
     match margin.verdict {
         Verdict::Lapses => {
-            let because = if cause == LapseCause::SlowRenewals {
-                String::new()
-            } else {
-                format!(", because {reason}")
+            let because = match cause {
+                LapseCause::SlowRenewals => String::new(),
+                _ => format!(", because {reason}"),
             };
             Statement::broken(format!(
                 "Leases are NOT renewed in time{because}. In a simulated hour without any failure, \
@@ -309,10 +299,8 @@ fn node_crash(report: &Report<'_>) -> Vec<Statement> {
 fn other_failures(report: &Report<'_>) -> Vec<Statement> {
     let has_standby = report.trial.scenario.can_replace_driver();
     let mut endless = Vec::new();
-    let mut longest = report
-        .failures
-        .first()
-        .map_or(Duration::ZERO, FailureCost::longest_outage);
+    let crash = report.failures.first();
+    let mut longest = crash.map_or(Duration::ZERO, FailureCost::longest_outage);
     let mut longest_event = None;
     for (name, cost) in report.named_failures().skip(1) {
         let event = match &cost.failure {
@@ -352,10 +340,9 @@ fn other_failures(report: &Report<'_>) -> Vec<Statement> {
         ))),
     }
     if let Some(event) = longest_event {
-        statements.push(Statement::normal(format!(
-            "If {event}, the outage lasts up to {}.",
-            rounded_duration(longest)
-        )));
+        let longest = rounded_duration(longest);
+        let text = format!("If {event}, the outage lasts up to {longest}.");
+        statements.push(Statement::normal(text));
     }
     statements
 }
@@ -379,10 +366,8 @@ fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
 }
 
 fn missing_standby(basis: &Basis) -> Statement {
-    let voters = basis
-        .scenario
-        .known_voters()
-        .map_or("a voter".to_owned(), |voters| voters.join(" or "));
+    let voters = basis.scenario.known_voters();
+    let voters = voters.map_or("a voter".to_owned(), |voters| voters.join(" or "));
     Statement::risk(format!(
         "The driver has NO STANDBY, because the store has fewer than 3 voters. While {voters} is \
          down, no partition is served."
@@ -499,10 +484,8 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
                 LimitKind::Quota => "unless history is deleted earlier",
                 LimitKind::Request | LimitKind::Partitions => "because older leases are larger",
             };
-            format!(
-                "The {limit} will be EXCEEDED after {}, {reason}.",
-                days_text(days)
-            )
+            let time = days_text(days);
+            format!("The {limit} will be EXCEEDED after {time}, {reason}.")
         }
         (Some(tables), Some(days)) if days <= MAX_DAYS => format!(
             "The {limit} will be exceeded on {}, when the cluster has grown to {tables} {objects}.",
