@@ -151,13 +151,11 @@ fn copy(source: &Source, target: &mut BackupOutput, name: &str) -> Result<Conten
         write_error: &mut write_error,
     };
     let read = BackupReader::new(tee).and_then(|backup| check.read(backup));
-    match (read, write_error) {
-        (_, Some(error)) => Err(target.write_error(name, error)),
-        (Ok(contents), None) => Ok(contents),
-        (Err(error), None) => Err(CommandError::with_context(
-            client.url(),
-            format!("{error}: try again"),
-        )),
+    match write_error {
+        Some(error) => Err(target.write_error(name, error)),
+        None => read
+            .map_err(|error| format!("{error}: try again"))
+            .context(client.url()),
     }
 }
 
@@ -210,13 +208,10 @@ impl BackupOutput {
         let Self::TempFile(temporary) = self else {
             return Ok(None);
         };
-        let size = temporary
-            .commit(force)
-            .map_err(|error| match error.kind() {
-                io::ErrorKind::AlreadyExists => already_exists(file),
-                _ => CommandError::with_context(file.display(), error),
-            })?;
-        Ok(Some(size))
+        match temporary.commit(force) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(already_exists(file)),
+            size => size.map(Some).context(file.display()),
+        }
     }
 
     /// Drops a backup from which no cluster can start, and returns the error that says so.

@@ -128,11 +128,8 @@ impl DriverArgs {
         }
         let versions = self.protocol.versions(started.config.exchange.versions());
         let recovered = launch.recover(&context.store, started, self.protocol.host(), versions);
-        self.print_banner(
-            recovered.machine.catalog(),
-            &context.url,
-            owner_files.as_ref(),
-        );
+        let catalog = recovered.machine.catalog();
+        self.print_banner(catalog, &context.url, owner_files.as_ref());
         let (event_loop, view) =
             self.service
                 .event_loop(&context, recovered, "driver", REAL_TIME, self.run_for)?;

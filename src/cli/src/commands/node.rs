@@ -98,10 +98,8 @@ impl NodeArgs {
             }
             drivers.push(url.to_string());
         }
-        if self
-            .service_health
-            .as_ref()
-            .is_some_and(HealthCheck::is_https)
+        if let Some(check) = &self.service_health
+            && check.is_https()
             && !access.tls.is_enabled()
         {
             return Err(CommandError::Usage(
@@ -125,11 +123,8 @@ impl NodeArgs {
             listen_address: Some(address),
         };
         let (node, _) = EmbeddedNode::start(options, sidecar)?;
-        print_message(&format!(
-            "{}; listening on {}",
-            self.name,
-            args::local_url(address, &access.tls)
-        ));
+        let url = args::local_url(address, &access.tls);
+        print_message(&format!("{}; listening on {url}", self.name));
         let handle = node.handle();
         if let Some(check) = self.service_health {
             runtime.spawn(check.run(handle.clone(), access.tls.clone()));
@@ -141,7 +136,7 @@ impl NodeArgs {
             versions,
             requests: Default::default(),
         };
-        let result = runtime.block_on(async {
+        runtime.block_on(async {
             let shown = handle.clone();
             let status_line = tokio::spawn(live::show(live, "{wide_msg}", move |bar| {
                 bar.set_message(status_line(&shown.summary()));
@@ -164,8 +159,7 @@ impl NodeArgs {
             let _ = status_line.await;
             server.abort();
             result
-        });
-        result?;
+        })?;
         live::print_summary_text(&summary(&handle.summary()))
     }
 }
@@ -180,17 +174,12 @@ impl From<NodeError> for CommandError {
 }
 
 fn status_line(node: &NodeSummary) -> String {
-    let connected = node
-        .drivers
-        .iter()
-        .filter(|(_, version)| version.is_some())
-        .count();
-    let connection = node.error.clone().unwrap_or_else(|| {
-        format!(
-            "connected to {connected} of {}",
-            counted(node.drivers.len() as u64, "driver")
-        )
-    });
+    let drivers = counted(node.drivers.len() as u64, "driver");
+    let connected = node.drivers.iter().filter(|(_, version)| version.is_some());
+    let connection = match &node.error {
+        Some(error) => error.clone(),
+        None => format!("connected to {} of {drivers}", connected.count()),
+    };
     let leaving = if node.is_leaving { " · ending" } else { "" };
     let serving = count(node.serving);
     format!("{} · serves {serving} · {connection}{leaving}", node.name)

@@ -119,9 +119,8 @@ impl Outages {
         text.extend(list.note.map(|note| wrapped_text(&note) + "\n"));
         if list.deleted > 0 {
             let deleted = counted(list.deleted, "outage");
-            let _ = writeln!(
-                text,
-                "Not listed: {deleted}, either too old or damaged (see `leasehold verify`)."
+            text += &format!(
+                "Not listed: {deleted}, either too old or damaged (see `leasehold verify`).\n"
             );
         }
         output::print(&text)
@@ -158,9 +157,8 @@ fn summarize(outages: &[Outage], now: ClusterTime) -> String {
     let Some(longest) = outages.iter().max_by_key(|outage| outage.duration(now)) else {
         return String::new();
     };
-    let is_exact = outages
-        .iter()
-        .all(|outage| outage.to.is_some() && !outage.at_least);
+    let is_exact = |outage: &Outage| outage.to.is_some() && !outage.at_least;
+    let is_exact = outages.iter().all(is_exact);
     let mut text = format!(
         "{} lasted {}{} in total.\nUse `--explain {}` to see the longest, which lasted {}.\n",
         counted(outages.len() as u64, "outage"),
@@ -215,12 +213,8 @@ fn explain(details: &OutageDetails, now: ClusterTime) -> String {
         };
     }
     if !outage.nodes.is_empty() {
-        let names = outage.nodes.iter().map(ToString::to_string);
-        let _ = writeln!(
-            text,
-            "\nNodes that held the leases:\n{}",
-            wrapped_list(names)
-        );
+        let names = wrapped_list(outage.nodes.iter().map(ToString::to_string));
+        text += &format!("\nNodes that held the leases:\n{names}\n");
     }
     let mut tables: Vec<_> = details.tables.iter().collect();
     tables.sort_by_key(|table| std::cmp::Reverse(table.partitions));
@@ -228,12 +222,8 @@ fn explain(details: &OutageDetails, now: ClusterTime) -> String {
     let shown = shown
         .iter()
         .map(|table| format!("{} ({})", table.table, count(table.partitions)));
-    let _ = writeln!(
-        text,
-        "\nTables and distribution zones, with the number of affected partitions:\n{}",
-        wrapped_list(shown)
-    );
-    text + &more_in_json(others.len())
+    text += "\nTables and distribution zones, with the number of affected partitions:\n";
+    text + &wrapped_list(shown) + "\n" + &more_in_json(others.len())
 }
 
 #[cfg(test)]

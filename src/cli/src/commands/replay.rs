@@ -203,7 +203,19 @@ async fn send_rows(
     bar: &ProgressBar,
 ) -> Result<Option<CommandError>, CommandError> {
     let mut signals = Signals::take_over();
-    let mut on_event = |event| show(event, bar);
+    let mut on_event = |event| match event {
+        Event::Progress {
+            counted: rows,
+            is_waiting,
+        } => {
+            let mut text = format!("{} counted", counted(rows, "row"));
+            if is_waiting {
+                text += ", waiting for holders";
+            }
+            bar.set_message(text);
+        }
+        Event::Warning(warning) => warn(warning),
+    };
     let (stop, stopped) = oneshot::channel();
     let mut running = pin!(transfer.run(file, stopped, &mut on_event));
     let mut first_signal = None;
@@ -229,23 +241,6 @@ async fn send_rows(
         (None | Some(ReplayError::Stopped), Some(signal)) => Some(CommandError::Stopped(signal)),
         (early_end, _) => early_end.map(|error| describe(error, name)),
     })
-}
-
-fn show(event: Event, bar: &ProgressBar) {
-    match event {
-        Event::Progress {
-            counted: rows,
-            is_waiting,
-        } => {
-            let note = if is_waiting {
-                ", waiting for holders"
-            } else {
-                ""
-            };
-            bar.set_message(format!("{} counted{note}", counted(rows, "row")));
-        }
-        Event::Warning(warning) => warn(warning),
-    }
 }
 
 /// Converts an error of the transfer, and adds the name of the file or node that it concerns. If a
@@ -356,10 +351,8 @@ fn check_all_counted(transfer: &Transfer, wait: Duration) -> Result<(), CommandE
             ));
     }
     if rows.unknown > 0 {
-        problems.push(format!(
-            "{} got no reply and may not be counted",
-            counted(rows.unknown, "row")
-        ));
+        let unknown = counted(rows.unknown, "row");
+        problems.push(format!("{unknown} got no reply and may not be counted"));
     }
     if problems.is_empty() {
         Ok(())

@@ -121,20 +121,16 @@ pub(crate) fn absolute_path(path: &Path) -> Option<PathBuf> {
 /// have in addition to its settings.
 pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandError> {
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
-    let text = match find(name) {
-        Some((_, text)) => (*text).to_owned(),
+    let (text, origin) = match find(name) {
+        Some((_, text)) => ((*text).to_owned(), Origin::BuiltIn),
         None if is_path => {
             refuse_directory(Path::new(name))?;
-            read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
+            let text = read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
                 CommandError::Usage(format!("can't read the scenario {name}: {error}"))
-            })?
+            })?;
+            (text, Origin::File)
         }
         None => return Err(unknown_scenario(name)),
-    };
-    let origin = if is_built_in(name) {
-        Origin::BuiltIn
-    } else {
-        Origin::File
     };
     let file =
         SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
@@ -169,11 +165,8 @@ pub(crate) fn reload(source: &Source, flags: &[&str]) -> Option<Scenario> {
 /// Warns if an operation steps a clock further than the simulated clocks can go.
 pub(crate) fn warn_of_limited_steps(scenario: &Scenario) {
     let bound = scenario.clock_bound();
-    if scenario
-        .operations
-        .iter()
-        .any(|operation| operation.steps_clock_beyond(bound))
-    {
+    let mut operations = scenario.operations.iter();
+    if operations.any(|operation| operation.steps_clock_beyond(bound)) {
         output::warn(format!(
             "clocks stay within {} ms: for a larger step, set `clock-bound` in a scenario",
             bound.as_millis()

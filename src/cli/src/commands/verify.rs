@@ -46,12 +46,10 @@ pub(crate) struct Verify {
 /// The lowest maximum skew with which the cluster has run. If the cluster record is missing or
 /// damaged, this is the default skew, so that the rest of the store can still be verified.
 fn lowest_max_skew(store: &dyn Metastorage) -> Duration {
-    read_catalog(store)
-        .ok()
-        .flatten()
-        .map_or(Timings::default().max_skew, |catalog| {
-            catalog.record().settings.lowest_max_skew
-        })
+    match read_catalog(store) {
+        Ok(Some(catalog)) => catalog.record().settings.lowest_max_skew,
+        _ => Timings::default().max_skew,
+    }
 }
 
 impl Verify {
@@ -75,15 +73,9 @@ impl Verify {
                 if let Some(text) = why.advice() {
                     advice = format!(".\n{text}");
                 }
-                VerifyReport {
-                    damaged: 1,
-                    damage: vec![Finding {
-                        revision: None,
-                        key: None,
-                        what: why.message().to_owned(),
-                    }],
-                    ..VerifyReport::default()
-                }
+                let mut report = VerifyReport::default();
+                add_unless_listed(&mut report, why.message().to_owned());
+                report
             }
             Err(error) => return Err(error.into()),
         };
@@ -155,21 +147,16 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
             "Not all size records were read: reading ended at a damaged one."
         )?;
     }
-    let buckets = match report.size_buckets {
-        0 => String::new(),
-        buckets => format!(", {}", counted(buckets, "size bucket")),
-    };
-    writeln!(
-        out,
-        "{}{buckets} and {} read{}",
-        counted(report.batches, "batch"),
-        counted(report.size_records, "size record"),
-        if report.damaged == 0 {
-            ": no damage found"
-        } else {
-            ""
-        }
-    )?;
+    write!(out, "{}", counted(report.batches, "batch"))?;
+    if report.size_buckets > 0 {
+        write!(out, ", {}", counted(report.size_buckets, "size bucket"))?;
+    }
+    let records = counted(report.size_records, "size record");
+    write!(out, " and {records} read")?;
+    if report.damaged == 0 {
+        write!(out, ": no damage found")?;
+    }
+    writeln!(out)?;
     let first = report.compacted.saturating_add(1);
     let last = report.revision;
     let last_text = count(last);

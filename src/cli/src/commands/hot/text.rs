@@ -34,16 +34,21 @@ pub(super) fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io
              node processes with `leasehold replay`."
         );
     }
-    writeln!(
-        out,
-        "{when}cost {cost}\n{}\n",
-        describe_costs(hot.next_report_in_ms.map(Duration::from_millis))
-    )?;
+    let note = match hot.next_report_in_ms {
+        Some(millis) => format!(
+            "Requests of the present window are reported in {} s.",
+            millis.div_ceil(1_000)
+        ),
+        None => {
+            format!("With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.")
+        }
+    };
+    writeln!(out, "{when}cost {cost}\n{note}\n")?;
     print_nodes(out, &hot.nodes)?;
     writeln!(out)?;
     print_tables(out, &hot.tables, wide)?;
     let with_cost = hot.tables.iter().filter(|table| table.cost > 0);
-    let mut lines = accuracy_notes(with_cost.map(|table| &table.keys));
+    let mut lines = accuracy_notes(&Vec::from_iter(with_cost.map(|table| &table.keys)));
     for table in &hot.tables {
         lines.extend(overloaded_partitions(table));
     }
@@ -63,12 +68,8 @@ pub(super) fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64)
     let cost = count(table.cost);
     let share = percent(100.0 * table.share);
     let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
-    writeln!(
-        out,
-        "{}\n{} cost {cost}, {share} of the total",
-        when.trim_end(),
-        table.table
-    )?;
+    writeln!(out, "{}", when.trim_end())?;
+    writeln!(out, "{} cost {cost}, {share} of the total", table.table)?;
     if table.cost == 0 {
         return Ok(());
     }
@@ -115,20 +116,6 @@ pub(super) fn print_key_file(
     print_keys(out, &statistics.keys, parts)
 }
 
-/// The note below the total cost. For real nodes it says when they report next. For a simulation,
-/// where `next_report_in` is `None`, it says what a read and a write cost.
-fn describe_costs(next_report_in: Option<Duration>) -> String {
-    match next_report_in {
-        Some(time) => format!(
-            "Requests of the present window are reported in {} s.",
-            time.millis().div_ceil(1_000)
-        ),
-        None => {
-            format!("With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.")
-        }
-    }
-}
-
 /// The length, the end and the age of a window.
 fn describe_window(window: Option<Window>, now: ClusterTime) -> String {
     let Some(Window { begin, end }) = window else {
@@ -137,10 +124,8 @@ fn describe_window(window: Option<Window>, now: ClusterTime) -> String {
     let [begin, end] = [begin, end].map(ClusterTime::from_millis);
     let length = short_duration(end - begin);
     let age = short_duration((now - end).next_multiple_of(Duration::from_secs(1)));
-    format!(
-        "In the {length} until {} UTC ({age} ago): ",
-        utc_seconds(end)
-    )
+    let end = utc_seconds(end);
+    format!("In the {length} until {end} UTC ({age} ago): ")
 }
 
 fn print_nodes(out: &mut impl Write, nodes: &[NodeCost]) -> io::Result<()> {
@@ -181,11 +166,8 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
         .left("hottest\npartition", |table| {
             let hottest = table.partitions.first();
             hottest.map_or_else(String::new, |partition| {
-                format!(
-                    "{} ({})",
-                    partition.partition,
-                    percent(100.0 * partition.share)
-                )
+                let share = percent(100.0 * partition.share);
+                format!("{} ({share})", partition.partition)
             })
         })
         .left("its holder", |table| {
@@ -206,11 +188,9 @@ fn print_tables(out: &mut impl Write, tables: &[HotTable], wide: bool) -> io::Re
 
 /// A line for each partition whose load alone exceeds the average load of a node.
 fn overloaded_partitions(table: &HotTable) -> impl Iterator<Item = String> {
-    let partitions = table
-        .partitions
-        .iter()
-        .filter(|partition| partition.exceeds_node);
-    partitions.map(|partition| {
+    let partitions = table.partitions.iter();
+    let overloaded = partitions.filter(|partition| partition.exceeds_node);
+    overloaded.map(|partition| {
         format!(
             "{}/{} alone has {} times the average load of a node,\nso moving its lease can't help.",
             table.table,
@@ -249,18 +229,16 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
         }
         writeln!(out)?;
     }
-    let begins = keys
-        .boundaries
-        .iter()
-        .map(|boundary| (&*boundary.key, boundary.position));
-    let begins: Vec<_> = std::iter::once(("", 0.0)).chain(begins).collect();
-    let ends = begins.iter().skip(1).map(|(_, position)| *position);
-    let parts_with_ends = (1_u64..).zip(&begins).zip(ends.chain([1.0]));
-    let rows: Vec<_> = parts_with_ends
-        .map(|((number, (key, begin)), end)| (number, *key, end - begin))
-        .collect();
+    let mut rows = Vec::new();
+    let (mut key, mut begin) = ("", 0.0);
+    for boundary in &keys.boundaries {
+        rows.push((rows.len() + 1, key, boundary.position - begin));
+        key = &boundary.key;
+        begin = boundary.position;
+    }
+    rows.push((rows.len() + 1, key, 1.0 - begin));
     Table::of(&rows)
-        .right("part", |(number, ..)| count(*number))
+        .right("part", |(number, ..)| count(*number as u64))
         .right("share", |(.., share)| percent(100.0 * *share))
         .left("from key", |(_, key, _)| (*key).to_owned())
         .write(out)?;
@@ -272,34 +250,31 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
     if (rows.len() as u64) < parts && keys.unsplittable.is_empty() {
         writeln!(out, "There are too few sampled keys for more parts.")?;
     }
-    accuracy_notes([keys].into_iter())
-        .iter()
-        .try_for_each(|line| writeln!(out, "{line}"))
+    for line in accuracy_notes(&[keys]) {
+        writeln!(out, "{line}")?;
+    }
+    Ok(())
 }
 
 /// A line for each reason why the hot keys of these tables may be missing or inexact.
-fn accuracy_notes<'a>(
-    mut tables: impl Iterator<Item = &'a KeyDistribution> + Clone,
-) -> Vec<String> {
+fn accuracy_notes(tables: &[&KeyDistribution]) -> Vec<String> {
     let mut notes = Vec::new();
-    let known = tables.clone().map(|keys| keys.known).fold(1.0, f64::min);
+    let known = tables.iter().map(|keys| keys.known).fold(1.0, f64::min);
     if known < 0.995 {
         notes.push(format!(
             "Keys are known for as little as {} of a table's cost.",
             percent(100.0 * known)
         ));
     }
-    let resolution = tables
-        .clone()
-        .map(|keys| keys.resolution)
-        .fold(0.0, f64::max);
+    let resolutions = tables.iter().map(|keys| keys.resolution);
+    let resolution = resolutions.fold(0.0, f64::max);
     if resolution > 0.01 {
         let share = percent(100.0 * (2.0 * resolution).min(1.0));
         notes.push(format!(
             "Few keys were kept: shares are rough, and hot keys below {share} may be missing."
         ));
     }
-    if tables.any(|keys| keys.has_truncated_key) {
+    if tables.iter().any(|keys| keys.has_truncated_key) {
         let length = count(MAX_KEY_LEN as u64);
         notes.push(format!(
             "Keys whose first {length} bytes are equal count as one hot key."
@@ -309,8 +284,7 @@ fn accuracy_notes<'a>(
 }
 
 fn holder(partition: &HotPartition) -> String {
-    let name = partition.holder.as_deref();
-    name.unwrap_or("none").to_owned()
+    partition.holder.as_deref().unwrap_or("none").to_owned()
 }
 
 /// Shortens a key in the middle: long keys often have the same beginning.

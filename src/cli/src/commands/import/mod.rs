@@ -91,11 +91,8 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(mut self) -> Result<(), CommandError> {
         // The message does not show the URL, which can have a password.
-        if self
-            .files
-            .iter()
-            .any(|file| file.to_string_lossy().contains("://"))
-        {
+        let is_url = |file: &PathBuf| file.to_string_lossy().contains("://");
+        if self.files.iter().any(is_url) {
             return Err(CommandError::Usage(
                 "a URL is not a file: use --ignite URL".to_owned(),
             ));
@@ -161,11 +158,8 @@ impl Import {
         let _status_line = StatusLineGuard::new(&bar);
         let mut rest = bar.wrap_read(input.open()?);
         let mut start = Vec::new();
-        let read = rest
-            .by_ref()
-            .take(START_BYTES.max(DETECTION_BYTES))
-            .read_to_end(&mut start);
-        if read.context(&name)? == 0 {
+        let mut head = rest.by_ref().take(START_BYTES.max(DETECTION_BYTES));
+        if head.read_to_end(&mut start).context(&name)? == 0 {
             let why = format!("it is empty. {NOT_FLUSHED}");
             return Err(CommandError::with_context(name, why));
         }

@@ -59,23 +59,16 @@ pub(super) fn describe(summary: &Summary, data: &str) -> String {
     };
     let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
     if !summary.has_assumed_holders {
-        let span = summary.last_time - summary.first_time;
+        let span = short_duration(summary.last_time - summary.first_time);
         let batches = counted(summary.batches, "batch");
         let size = bytes(summary.batch_bytes as f64);
-        line(
-            "imported",
-            format!(
-                "{batches} with {size}, written within {}",
-                short_duration(span)
-            ),
-        );
+        let imported = format!("{batches} with {size}, written within {span}");
+        line("imported", imported);
         let [first, last] = [summary.first_revision, summary.last_revision].map(count);
         line("revisions", format!("{first} to {last}"));
         let time = utc_seconds(summary.last_time);
-        line(
-            "last batch",
-            format!("written {time} UTC, {}", summary.format),
-        );
+        let written = format!("written {time} UTC, {}", summary.format);
+        line("last batch", written);
     }
     let tables = counted(summary.tables, "table");
     let zones = counted(summary.zones, "distribution zone");
@@ -86,48 +79,35 @@ pub(super) fn describe(summary: &Summary, data: &str) -> String {
         line("metastorage", counted(summary.voters.len() as u64, "voter"));
     }
     if let unknown @ 1.. = summary.leases.saturating_sub(summary.assignments) {
-        line(
-            "replicas",
-            format!("assumed for {}", counted(unknown, "partition")),
-        );
+        let partitions = counted(unknown, "partition");
+        line("replicas", format!("assumed for {partitions}"));
     }
     let estimate = match summary.configured.lease_interval {
         Some(_) => "",
         None => ", estimated from the renewals",
     };
+    let median = ", the median that follows from this node's timers";
     for (name, time, note) in [
         ("lease interval", summary.lease_interval, estimate),
         ("max. skew", summary.configured.max_skew, ""),
-        (
-            "detection",
-            summary.detection,
-            ", the median that follows from this node's timers",
-        ),
+        ("detection", summary.detection, median),
     ] {
         let value = time.map(|time| format!("{} s{note}", time.millis() as f64 / 1e3));
-        line(
-            name,
-            value.unwrap_or_else(|| "unknown: --ignite reads it".to_owned()),
-        );
+        let unknown = "unknown: --ignite reads it";
+        line(name, value.unwrap_or(unknown.to_owned()));
     }
-    match summary.outages {
-        None => {}
-        Some(0) => line(
-            "outages",
-            "none, as far as the batches show them".to_owned(),
-        ),
-        Some(number) => line(
-            "outages",
-            format!("{number} found in the batches: see `leasehold outages`"),
-        ),
+    if let Some(number) = summary.outages {
+        let found = match number {
+            0 => "none, as far as the batches show them".to_owned(),
+            _ => format!("{number} found in the batches: see `leasehold outages`"),
+        };
+        line("outages", found);
     }
     let note = match &summary.dump {
         Some(dump) => {
             let [other, damaged] = [dump.other_lines, dump.damaged_lines].map(count);
-            line(
-                "skipped lines",
-                format!("{other} with other keys, {damaged} damaged"),
-            );
+            let skipped = format!("{other} with other keys, {damaged} damaged");
+            line("skipped lines", skipped);
             "A dump can be stale: Ignite flushes about once an hour, and at a graceful stop."
         }
         None if summary.has_assumed_holders => {
@@ -160,11 +140,9 @@ fn list_objects(objects: &[ObjectSummary]) -> String {
             (GroupKind::Zone, None) => rows.push((format!("zone {id}"), size)),
         }
     }
-    rows.extend(
-        tables
-            .into_iter()
-            .map(|(size, tables)| (counted(tables, "table"), size)),
-    );
+    for (size, tables) in tables {
+        rows.push((counted(tables, "table"), size));
+    }
     let more = output::more_in_json(rows.len().saturating_sub(MAX_ROWS));
     let rows = rows.into_iter().take(MAX_ROWS);
     let rows = rows.map(|(name, [partitions, replicas])| {

@@ -158,9 +158,7 @@ impl Leases {
             self.check_holder(|| source.nodes())?;
         }
         let mut list = list?;
-        if self.selection.is_some() {
-            list.leases.retain(|entry| self.selects(entry.lease.group));
-        }
+        list.leases.retain(|entry| self.selects(entry.lease.group));
         match self.selection {
             Some(GroupSelection::Object(object)) if list.leases.is_empty() => {
                 let on = holder.map(|name| format!(" on {name}")).unwrap_or_default();
@@ -194,10 +192,8 @@ impl Leases {
 pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bool, CommandError> {
     let list = read_all(source, None, None)?;
     let range = selection.range();
-    Ok(list
-        .leases
-        .iter()
-        .any(|entry| range.contains(&entry.lease.group)))
+    let mut groups = list.leases.iter().map(|entry| entry.lease.group);
+    Ok(groups.any(|group| range.contains(&group)))
 }
 
 /// Resolves `--at`. Returns the revision of the last batch that was stored at or before that time,
@@ -319,20 +315,15 @@ impl Leases {
                 WatchEvent::Elected(change) => ("elected", change),
                 WatchEvent::Expired(change) => ("expired", change),
                 WatchEvent::Lagged { lost } => {
-                    warn(format!(
-                        "the output is too slow: {} skipped",
-                        counted(lost, "event")
-                    ));
+                    let events = counted(lost, "event");
+                    warn(format!("the output is too slow: {events} skipped"));
                     continue;
                 }
                 WatchEvent::Other => continue,
             };
-            if !self.selects(change.lease.group)
-                || self
-                    .holder
-                    .as_deref()
-                    .is_some_and(|name| *name != *change.lease.holder_name)
-            {
+            let holder = self.holder.as_deref();
+            let has_other_holder = holder.is_some_and(|name| *name != *change.lease.holder_name);
+            if has_other_holder || !self.selects(change.lease.group) {
                 continue;
             }
             print_with(|out| {

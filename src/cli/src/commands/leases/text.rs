@@ -34,10 +34,8 @@ pub(super) fn print_list(out: &mut impl Write, list: &api::Leases, wide: bool) -
             .left("expiration (UTC)", |entry| utc(expiration(entry)))
             .only_if(wide)
             .left("next holder", |entry| {
-                match &entry.lease.proposed_candidate {
-                    Some(name) => name.to_string(),
-                    None => String::new(),
-                }
+                let next = entry.lease.proposed_candidate.as_deref();
+                next.unwrap_or_default().to_owned()
             })
             .only_if(wide)
             .write(out)?;
@@ -71,19 +69,15 @@ pub(super) fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<
     let next = lease.proposed_candidate.as_deref();
     let now = ClusterTime::from_millis(one.time);
     let time = |time| format!("{}, {} UTC", relative_time(time, now), utc(time));
+    let holder = format!("{} ({})", lease.holder_name, lease.holder_id);
+    let token = format!("{}, the start of the lease", lease.start);
     let lines = [
         ("partition", lease.group.to_string()),
-        (
-            "holder",
-            format!("{} ({})", lease.holder_name, lease.holder_id),
-        ),
+        ("holder", holder),
         ("state", one.state.to_string()),
         ("start", time(lease.start.time())),
         ("expiration", time(lease.expiration.time())),
-        (
-            "fencing token",
-            format!("{}, the start of the lease", lease.start),
-        ),
+        ("fencing token", token),
         ("next holder", next.unwrap_or("none proposed").to_owned()),
     ];
     for (name, value) in lines {
@@ -93,15 +87,11 @@ pub(super) fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<
 }
 
 pub(super) fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
-    let LeaseInfo {
-        revision,
-        time,
-        lease,
-    } = change;
-    let time = ClusterTime::from_millis(*time);
+    let lease = &change.lease;
+    let time = ClusterTime::from_millis(change.time);
     let group = lease.group;
     let holder = &lease.holder_name;
-    let change = format!("{name}  {group}  {holder}  rev {revision}");
+    let change = format!("{name}  {group}  {holder}  rev {}", change.revision);
     if !wide {
         return format!("{}  {change}", utc_seconds(time));
     }

@@ -144,13 +144,9 @@ impl Change {
     fn run(self, command: NodeCommand, client: &Client, json: bool) -> Result<(), CommandError> {
         client.change_node(&self.name, command)?;
         let (text, nodes) = if self.no_wait {
-            (
-                format!(
-                    "{command} {}: stored; `leasehold nodes` shows the progress",
-                    self.name
-                ),
-                client.get("/v1/nodes", &[])?,
-            )
+            let name = &self.name;
+            let text = format!("{command} {name}: stored; `leasehold nodes` shows the progress");
+            (text, client.get("/v1/nodes", &[])?)
         } else {
             self.wait(client, command)?
         };
@@ -196,10 +192,8 @@ impl Change {
                         return Ok((text, nodes));
                     } else if waited > wait.max_idle / 2 {
                         let missing = counted(missing, "partition");
-                        return Ok((
-                            format!("{text}\nNo node reports a lease for {missing}."),
-                            nodes,
-                        ));
+                        let text = format!("{text}\nNo node reports a lease for {missing}.");
+                        return Ok((text, nodes));
                     }
                 }
                 Progress::Failed(text) => return Err(CommandError::Failed(text)),
@@ -263,19 +257,13 @@ fn print_nodes(
         if let Some(kept) = &node.kept {
             let leases = counted(kept.count, "lease");
             let groups = list_groups(&kept.groups, kept.count as usize);
-            writeln!(
-                out,
-                "{} keeps {leases} that no other node can take:\n  {groups}",
-                node.name
-            )?;
+            let keeps = format!("keeps {leases} that no other node can take");
+            writeln!(out, "{} {keeps}:\n  {groups}", node.name)?;
         }
     }
     if let Some(wait) = lease_wait {
-        writeln!(out, "{wait}")?;
-        writeln!(
-            out,
-            "a node that you stop now hands over its leases after that"
-        )?;
+        let note = "a node that you stop now hands over its leases after that";
+        writeln!(out, "{wait}\n{note}")?;
     }
     Ok(())
 }

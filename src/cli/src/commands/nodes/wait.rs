@@ -63,19 +63,13 @@ impl<'a> Wait<'a> {
         };
         let now = ClusterTime::from_millis(nodes.time);
         let trusted_in = node.trusted_in_ms.map(Duration::from_millis);
-        if trusted_in.is_some()
-            || self
-                .last_change
-                .is_none_or(|count| count.leases != node.leases)
-        {
-            self.last_change = Some(LeaseCount {
-                leases: node.leases,
-                since: now,
-            });
-        }
-        let is_idle = self
+        let unchanged = self
             .last_change
-            .is_some_and(|count| now > count.since + self.max_idle);
+            .filter(|count| count.leases == node.leases && trusted_in.is_none());
+        let leases = node.leases;
+        let since = unchanged.map_or(now, |count| count.since);
+        self.last_change = Some(LeaseCount { leases, since });
+        let is_idle = now > since + self.max_idle;
         let holds = format!("holds {}", counted(node.leases, "lease"));
         match (self.command, node.membership) {
             (NodeCommand::Drain, MemberState::Draining) => match &node.kept {
@@ -227,16 +221,8 @@ pub(super) mod tests {
             (3, NodeState::Up, draining, 0),
         ];
         assert_eq!(progress(NodeCommand::Drain, &drain), "wwwc");
-        assert_eq!(
-            progress(
-                NodeCommand::Drain,
-                &[
-                    (0, NodeState::Up, member, 9),
-                    (11, NodeState::Up, member, 9)
-                ]
-            ),
-            "wf"
-        );
+        let stuck = [0, 11].map(|time| (time, NodeState::Up, member, 9));
+        assert_eq!(progress(NodeCommand::Drain, &stuck), "wf");
         let resume = [
             (0, NodeState::Up, member, 0),
             (9, NodeState::Up, member, 30),
@@ -244,15 +230,7 @@ pub(super) mod tests {
             (16, NodeState::Up, member, 50),
         ];
         assert_eq!(progress(NodeCommand::Resume, &resume), "wwwc");
-        assert_eq!(
-            progress(
-                NodeCommand::Resume,
-                &[
-                    (0, NodeState::Up, member, 30),
-                    (11, NodeState::Up, member, 30)
-                ]
-            ),
-            "wc"
-        );
+        let idle = [0, 11].map(|time| (time, NodeState::Up, member, 30));
+        assert_eq!(progress(NodeCommand::Resume, &idle), "wc");
     }
 }

@@ -91,10 +91,8 @@ pub(crate) fn describe_changed_file(plan: &SimulationStart, flags: &[&str]) -> O
         "The cluster keeps the stored version. To start the new version from its beginning, name the file and add \
          --end-operations.",
     );
-    Some(format!(
-        "{} has changed since it was started\n{advice}",
-        source.name
-    ))
+    let name = &source.name;
+    Some(format!("{name} has changed since it was started\n{advice}"))
 }
 
 /// The notes about the stored scenario with which a run starts.
@@ -130,10 +128,8 @@ pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
     ] {
         let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
         if !names.is_empty() {
-            notes.push(format!(
-                "{state} after `crash-node`: {}",
-                first_names(&names)
-            ));
+            let names = first_names(&names);
+            notes.push(format!("{state} after `crash-node`: {names}"));
         }
     }
     notes.iter().map(|note| wrapped_text(note)).collect()

@@ -111,10 +111,8 @@ impl Run {
         // Hide repeated warnings only on a terminal or at full speed. Otherwise the run may be a
         // service, whose log must show each warning when it happens.
         let omits_repetitions = io::stderr().is_terminal() || self.speed == Speed::Max;
-        let live = self
-            .service
-            .log
-            .start_with(omits_repetitions.then(|| repeated.clone()))?;
+        let omitted = omits_repetitions.then(|| repeated.clone());
+        let live = self.service.log.start_with(omitted)?;
         self.service.store.reject_etcd()?;
         let context = self.service.prepare(self.speed, live, || {
             self.check_new_simulation(given.clone())
@@ -138,12 +136,7 @@ impl Run {
             }
             return Ok(());
         }
-        let mut notes: Vec<_> = plan
-            .start
-            .notes
-            .iter()
-            .map(|note| wrapped_text(note))
-            .collect();
+        let mut notes = Vec::from_iter(plan.start.notes.iter().map(|note| wrapped_text(note)));
         notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
         if given.settings.origin("expect") >= Origin::File {
@@ -171,10 +164,8 @@ impl Run {
         }
         let settings = recovered.machine.cluster().scenario();
         let leases = recovered.machine.cluster().catalog().tables().group_count();
-        let place = self
-            .service
-            .directory()
-            .map_or("memory".to_owned(), |data| data.display().to_string());
+        let place = self.service.directory();
+        let place = place.map_or("memory".to_owned(), |data| data.display().to_string());
         print_message(&format!(
             "{} on {}: {} into {place}\nlistening on {}",
             counted(leases, "lease"),
@@ -212,6 +203,7 @@ impl Run {
             return Ok(plan);
         }
         let mut given = given.clone();
+        let settings = &mut given.settings;
         if adds_operations {
             let end = self.run_for.or(scenario.duration).unwrap_or(Duration::MAX);
             let (end, advice) = match scenario.heal {
@@ -221,15 +213,11 @@ impl Run {
                 _ => (end, EARLIER_OR_LONGER),
             };
             self.operations.add_to(scenario, end, advice)?;
-            given
-                .settings
-                .set("operation", json!(scenario.operations), Origin::Flag);
+            settings.set("operation", json!(scenario.operations), Origin::Flag);
         }
         if needs_duration {
             let duration = run_duration(scenario).next_multiple_of(Duration::from_secs(1));
-            given
-                .settings
-                .set("duration", duration_text(duration), Origin::Flag);
+            settings.set("duration", duration_text(duration), Origin::Flag);
         }
         self.plan_as_given(store, &given)
     }
@@ -306,10 +294,8 @@ fn check_command(plan: &SimulationStart, given: &UserSettings, flags: &[&str]) -
     let operations = plan.scenario.operations.iter().rev().take(added.len());
     let latest = operations.map(|operation| operation.at).max();
     if let Some(latest) = latest.filter(|latest| *latest >= run_duration(&own)) {
-        command += &flag(
-            "for",
-            &duration_text(latest.saturating_add(run_duration(&own))),
-        );
+        let run_for = latest.saturating_add(run_duration(&own));
+        command += &flag("for", &duration_text(run_for));
     }
     if plan.scenario.seed != own.seed {
         command += &flag("replay", &plan.scenario.seed.to_string());

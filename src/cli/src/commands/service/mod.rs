@@ -169,10 +169,8 @@ impl ServiceArgs {
             None => context.store.clone(),
         };
         let view = Arc::new(View::new(context.store.store.clone(), status));
-        Ok((
-            EventLoop::new(recovered, store, view.clone(), speed, run_for)?,
-            view,
-        ))
+        let event_loop = EventLoop::new(recovered, store, view.clone(), speed, run_for)?;
+        Ok((event_loop, view))
     }
 
     /// Writes the instance file, by which other commands find this process, into the data
@@ -224,11 +222,8 @@ pub(crate) fn check_real_settings(given: &UserSettings) -> Result<(), CommandErr
             "`scenario` needs a simulated cluster: remove it, or use `leasehold run`".to_owned(),
         ));
     }
-    given
-        .settings
-        .to_config()?
-        .validate_for_real_processes()
-        .map_err(|error| given.error(error))
+    let validated = given.settings.to_config()?.validate_for_real_processes();
+    validated.map_err(|error| given.error(error))
 }
 
 /// What [`ServiceArgs::prepare`] has opened for the event loop and the server.

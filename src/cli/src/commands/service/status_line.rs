@@ -23,29 +23,20 @@ const BAR_WIDTH: usize = 20;
 pub(super) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
     let outage = outage.map(|outage| {
-        let seconds = status.time.saturating_sub(outage.from) / 1000;
-        format!(
-            "outage for {}",
-            short_duration(Duration::from_secs(seconds))
-        )
+        let length = Duration::from_secs(status.time.saturating_sub(outage.from) / 1000);
+        format!("outage for {}", short_duration(length))
     });
-    let mut served = format!(
-        "{} of {} served",
-        count(status.served),
-        count(status.groups)
-    );
+    let groups = count(status.groups);
+    let mut served = format!("{} of {groups} served", count(status.served));
     if status.unknown > 0 {
         served += &format!(", {} unknown", count(status.unknown));
     }
+    let batches = counted(status.batches, "batch");
     match (&status.error, outage) {
         (Some(error), Some(outage)) => format!("{served} · {outage} · {error}"),
         (Some(error), None) => format!("{served} · {error}"),
         (None, Some(outage)) => format!("{} · {served} · {outage}", elapsed(status)),
-        (None, None) => format!(
-            "{} · {} · {served}",
-            elapsed(status),
-            counted(status.batches, "batch")
-        ),
+        (None, None) => format!("{} · {batches} · {served}", elapsed(status)),
     }
 }
 
@@ -76,10 +67,8 @@ pub(super) fn detail_lines(
         lines.extend(codec_line(status));
     }
     if omitted_warnings > 0 {
-        lines.push(format!(
-            "{} not shown",
-            counted(omitted_warnings, "repeated warning")
-        ));
+        let omitted = counted(omitted_warnings, "repeated warning");
+        lines.push(format!("{omitted} not shown"));
     }
     lines.join("\n")
 }
@@ -115,16 +104,13 @@ pub(super) fn describe_median_commit(status: &Status) -> Option<String> {
 fn codec_line(status: &Status) -> Option<String> {
     let formats = &status.format_sample.as_ref()?.formats;
     let times = |format: &FormatMeasurement| {
-        Some((
-            rounded_micros(format.encode_us?),
-            rounded_micros(format.decode_us?),
-        ))
+        Some([format.encode_us?, format.decode_us?].map(rounded_micros))
     };
     // The names of the variants of `compact` begin with `compact`.
     let stored = formats
         .iter()
         .find(|format| status.format.starts_with(&format.format))?;
-    let (encode, decode) = times(stored)?;
+    let [encode, decode] = times(stored)?;
     let subject = if status.layout == Layout::Delta.name() {
         "a snapshot"
     } else {
@@ -133,7 +119,7 @@ fn codec_line(status: &Status) -> Option<String> {
     let mut line = format!("{subject}: encode {encode}, decode {decode}");
     let [naive, ..] = formats;
     if stored != naive
-        && let Some((encode, decode)) = times(naive)
+        && let Some([encode, decode]) = times(naive)
     {
         line += &format!(" (naive: {encode}, {decode})");
     }
@@ -149,19 +135,14 @@ fn progress_line(status: &Status, run_for: Duration, position: Position) -> Stri
     let done = reached.div_duration_f64(total.max(MILLISECOND));
     let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
     let percent = (100.0 * done) as u32;
-    let mut line = format!(
-        "{filled:░<BAR_WIDTH$} {percent} % of {}",
-        short_duration(total)
-    );
+    let total = short_duration(total);
+    let mut line = format!("{filled:░<BAR_WIDTH$} {percent} % of {total}");
     // Cluster time can stand still during an error, for example while the disk is full.
     if status.error.is_none() && status.elapsed_ms > 0 && status.real_us > 0 {
         let speed = elapsed.div_duration_f64(Duration::from_micros(status.real_us));
         let left = Duration::from_secs(((run_for - elapsed).as_secs_f64() / speed).ceil() as u64);
-        line += &format!(
-            " · {} real time · {} left",
-            factor(speed),
-            short_duration(left)
-        );
+        let left = short_duration(left);
+        line += &format!(" · {} real time · {left} left", factor(speed));
     }
     line
 }

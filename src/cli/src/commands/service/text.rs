@@ -32,15 +32,11 @@ impl Caveats {
     /// don't.
     fn describe_unstored_outages(&self, status: &Status) -> String {
         if self.unstored_outages > 0 {
-            format!(
-                "\n{} could not be stored, so `leasehold outages` lists fewer.",
-                counted(self.unstored_outages, "outage")
-            )
+            let outages = counted(self.unstored_outages, "outage");
+            format!("\n{outages} could not be stored, so `leasehold outages` lists fewer.")
         } else if status.open_outages > 0 {
-            format!(
-                "\n{} had not ended when the run stopped.",
-                counted(status.open_outages, "outage")
-            )
+            let outages = counted(status.open_outages, "outage");
+            format!("\n{outages} had not ended when the run stopped.")
         } else {
             String::new()
         }
@@ -108,12 +104,11 @@ fn describe_result(status: &Status, stored: &SizeSummary, is_continued: bool) ->
         }
         .to_owned();
     }
-    let scope = if is_continued {
-        "in this run"
+    if is_continued {
+        describe_stored(stored, "in this run")
     } else {
-        "in all"
-    };
-    describe_stored(stored, scope)
+        describe_stored(stored, "in all")
+    }
 }
 
 /// Whether the scenario has ended, on a new line. Empty if there is no scenario with an end.
@@ -135,11 +130,8 @@ fn describe_real_time(status: &Status) -> String {
     if status.speed == Speed::Times(1.0).to_string() {
         return String::new();
     }
-    let tenths = status.real_us.div_ceil(100_000);
-    format!(
-        " in {}",
-        short_duration(Duration::from_millis(100 * tenths))
-    )
+    let time = Duration::from_millis(100 * status.real_us.div_ceil(100_000));
+    format!(" in {}", short_duration(time))
 }
 
 /// The longest outage, which may still be going on.
@@ -169,23 +161,21 @@ fn describe_outages(status: &Status) -> String {
         // There was no outage, but some partitions have not got their first lease yet, so "no
         // outage" would be misleading.
         (0, None) => String::new(),
-        (outages, _) => format!(
-            "\n{} lasted {} s{}{}.",
-            match outages {
-                1 => "There was 1 outage, which".to_owned(),
-                _ => format!("There were {} outages. The longest", count(outages)),
-            },
-            decimal(
-                longest_ms as f64 / 1e3,
-                if longest_ms < 100 { 3 } else { 1 }
-            ),
-            if present.is_some() { " so far" } else { "" },
+        (outages, _) => {
+            let mut text = match outages {
+                1 => "\nThere was 1 outage, which".to_owned(),
+                _ => format!("\nThere were {} outages. The longest", count(outages)),
+            };
+            let digits = if longest_ms < 100 { 3 } else { 1 };
+            text += &format!(" lasted {} s", decimal(longest_ms as f64 / 1e3, digits));
+            if present.is_some() {
+                text += " so far";
+            }
             if status.command == "driver" {
-                ", as the driver estimates"
-            } else {
-                ""
-            },
-        ),
+                text += ", as the driver estimates";
+            }
+            text + "."
+        }
     }
 }
 
@@ -196,11 +186,8 @@ fn describe_commits(status: &Status) -> String {
     };
     let mut text = format!("\nThe median commit took {medians}.");
     if let Some((encode, store)) = times.encode_us.p99.zip(times.store_us.p99) {
-        text += &format!(
-            "\nThe 99th percentiles were {} and {}.",
-            rounded_micros(encode),
-            rounded_micros(store)
-        );
+        let [encode, store] = [encode, store].map(rounded_micros);
+        text += &format!("\nThe 99th percentiles were {encode} and {store}.");
     }
     if times.has_simulated_delays {
         text += "\nThe time to store includes simulated delays.";
@@ -210,13 +197,11 @@ fn describe_commits(status: &Status) -> String {
 
 /// A warning on a new line if a renewal had no margin. Otherwise empty.
 fn describe_lowest_margin(status: &Status) -> String {
-    match status.lowest_margin_ms {
-        Some(margin) if margin <= 0 => format!(
-            "\nThe margin was not safe: a renewal was stored {} too late.",
-            short_duration(Duration::from_millis(margin.unsigned_abs()))
-        ),
-        _ => String::new(),
-    }
+    let Some(margin @ ..=0) = status.lowest_margin_ms else {
+        return String::new();
+    };
+    let delay = short_duration(Duration::from_millis(margin.unsigned_abs()));
+    format!("\nThe margin was not safe: a renewal was stored {delay} too late.")
 }
 
 /// A warning if Ignite would have read wrong holders. Otherwise empty.
@@ -252,14 +237,12 @@ fn describe_formats(status: &Status, stored: &SizeSummary) -> String {
         summary: &summary,
         latest,
     };
-    let text = table.text(false) + &paragraph(&table.describe_deltas());
+    let mut text = table.text(false) + &paragraph(&table.describe_deltas());
     let marks = explain_marks(&text).unwrap_or_default();
     notes.insert(0, format!("{} {marks}", table.describe_method(false)));
-    let notes = notes
-        .iter()
-        .map(|note| note.trim())
-        .filter(|note| !note.is_empty());
-    let text = text + &notes.map(paragraph).collect::<String>();
+    for note in notes.iter().filter(|note| !note.trim().is_empty()) {
+        text += &paragraph(note.trim());
+    }
     format!("\n\n{}", text.trim_end())
 }
 
