@@ -134,7 +134,9 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeCost]) -> io::Result<()> {
         .left("node", |node| node.name.to_string())
         .right("leases", |node| count(node.leases))
         .right("cost", |node| or_dash(node.cost.map(count)))
-        .right("share", |node| or_dash(node.share.map(percent)))
+        .right("share", |node| {
+            or_dash(node.share.map(|share| percent(100.0 * share)))
+        })
         .right("times average", |node| {
             or_dash(node.times_average.map(|times| decimal(times, 2)))
         })
