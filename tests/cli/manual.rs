@@ -40,7 +40,7 @@ fn help_lists_every_command_in_one_group() {
     let mut all: Vec<_> = names.collect();
     all.sort_unstable();
     listed.sort_unstable();
-    assert_eq!(listed, all, "see GROUPS in src/cli/help.rs");
+    assert_eq!(listed, all, "see GROUPS in src/cli/src/help.rs");
 }
 
 #[test]

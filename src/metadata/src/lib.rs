@@ -11,7 +11,7 @@
 //! * [`records`]: the keys and values of leases, sizes and outages;
 //! * [`outages`]: how outages and their causes are found;
 //! * [`reports`]: the figures that commands and the HTTP API show, such as the sizes of a range of
-//!   time and the cause of a large batch.
+//!   time, the cause of a large batch (`reports/explanation.rs`), and the comparison of two runs.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

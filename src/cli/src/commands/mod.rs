@@ -1,7 +1,8 @@
 //! A module for each command: its flags, its calls of the other crates, and its report.
 //!
-//! A large command is a folder. Its `args.rs` has the flags, `text.rs` the report for a terminal,
-//! `json.rs` the JSON, and `page.rs` the HTML page. [`service`] is what `run` and `driver` share.
+//! A large command is a folder. Where it has these modules, `args` has the flags, `text` the report
+//! for a terminal, `json` the JSON, and `page` the HTML page. [`service`] is what `run` and
+//! `driver` share.
 
 pub(crate) mod backup;
 pub(crate) mod check;

@@ -1,7 +1,7 @@
 //! [`BatchFacts`]: what is unusual about a batch, and so can make it larger than its neighbours.
 //!
 //! The facts are stored in the size record of the batch, because they must outlive the batch.
-//! `sizes/events.rs` turns them into sentences.
+//! `reports/events.rs` turns them into sentences.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
