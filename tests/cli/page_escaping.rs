@@ -1,4 +1,5 @@
-//! The name of a file or a node can contain HTML, which each page of `--html` must show as text.
+//! The name of a file or a node can contain HTML, which a page of `--html` must show as text. The
+//! page of `plan` has no such names.
 
 use std::fs;
 
@@ -39,6 +40,4 @@ fn names_stay_text_on_each_page() {
     assert!(baseline.contains(&format!("against {ESCAPED}/d</h1>")));
     let compare = page_of(format!("compare {NAME}/leases.csv --rounds 5"));
     assert!(compare.contains(&format!("{ESCAPED}/leases.csv")));
-    // The page of a sweep names no file or node.
-    page_of(format!("plan {NAME}/my.toml --sweep nodes=3..4:2"));
 }
