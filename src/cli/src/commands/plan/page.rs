@@ -10,11 +10,11 @@ use leasehold_sim::plan::margin::{LapseCause, Verdict};
 use leasehold_sim::plan::problem::Problem;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 use leasehold_text::duration::{in_seconds, seconds};
-use leasehold_text::numbers::percent;
 use maud::{Markup, html};
 
 use crate::commands::plan::chart::{Dot, scatter_plot};
 use crate::commands::plan::problems::{self, describe_lapse_causes};
+use crate::commands::plan::report::lapse_share;
 use crate::commands::plan::sweep::{
     OUTAGE_NOTE, TIGHT, errors, exceeds_any_limit, recommendation, value_text,
 };
@@ -219,7 +219,7 @@ fn heat_map_cell(cell: &Cell, max_margin: SignedDuration) -> Markup {
     let margin = cell.margin.unwrap_or_default();
     let text = match cell.verdict {
         None => "–".to_owned(),
-        Some(Verdict::Lapses) => percent(cell.unserved_percent.unwrap_or(0.0)),
+        Some(Verdict::Lapses) => lapse_share(cell.unserved_percent.unwrap_or(0.0)),
         Some(_) => format!("{:.2}", in_seconds(margin)),
     };
     let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;

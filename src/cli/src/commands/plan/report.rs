@@ -10,6 +10,7 @@ use leasehold_sim::plan::storage::StorageForecast;
 use leasehold_sim::plan::tolerances::Tolerance;
 use leasehold_sim::plan::trial::Trial;
 use leasehold_text::duration::{in_seconds, short_duration};
+use leasehold_text::numbers::percent;
 
 use crate::commands::plan::settings::ListedSettings;
 use crate::output::basis::Basis;
@@ -122,6 +123,12 @@ pub(crate) fn growing_objects(trial: &Trial) -> &'static str {
     } else {
         "tables"
     }
+}
+
+/// The percentage of the time that lapses have left unserved. It never reads as 0, however short
+/// they were.
+pub(crate) fn lapse_share(unserved_percent: f64) -> String {
+    percent(unserved_percent.max(f64::MIN_POSITIVE))
 }
 
 /// A number of days as a duration: `3h 20m`.

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use leasehold_sim::plan::failures::OutageRange;
 use leasehold_text::duration::{in_seconds, seconds};
-use leasehold_text::numbers::percent;
 
-use crate::commands::plan::report::{Report, heading};
+use crate::commands::plan::report::{Report, heading, lapse_share};
 use crate::commands::plan::text::{
     MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, TOLERANCES, WITHOUT_FAILOVER, configuration_keys,
     describe_tolerance, model_notes, outage_parts, outage_time,
@@ -124,7 +123,7 @@ fn settings(report: &Report<'_>) -> Vec<Row> {
 fn margin(report: &Report<'_>) -> Vec<Row> {
     let margin = &report.margin;
     let unserved = if margin.has_lapsed {
-        percent(margin.unserved_percent)
+        lapse_share(margin.unserved_percent)
     } else {
         "-".to_owned()
     };

@@ -16,11 +16,11 @@ use leasehold_sim::plan::storage::{Crossing, FormatCost};
 use leasehold_sim::plan::tolerances::{Cause, Tolerance};
 use leasehold_sim::plan::trial::Trial;
 use leasehold_text::duration::{duration_text, seconds, short_duration};
-use leasehold_text::numbers::percent;
 
 use crate::commands::plan::problems::describe_lapse_cause;
 use crate::commands::plan::report::{
-    MAX_DAYS, Report, days_text, describe_cluster, growing_objects, heading, short_name,
+    MAX_DAYS, Report, days_text, describe_cluster, growing_objects, heading, lapse_share,
+    short_name,
 };
 use crate::commands::plan::verdict;
 use crate::output::basis::{SIMULATED, object_noun};
@@ -120,7 +120,7 @@ impl Report<'_> {
             .right("time", |(_, time, _)| seconds(*time, 3))
             .left("", |(.., note)| note.unwrap_or_default().to_owned());
         let result = if margin.has_lapsed {
-            let unserved = percent(margin.unserved_percent);
+            let unserved = lapse_share(margin.unserved_percent);
             format!("partitions were not served for {unserved} of the time")
         } else {
             "no lease lapsed".to_owned()

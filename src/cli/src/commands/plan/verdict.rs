@@ -15,10 +15,9 @@ use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, Crossing, LimitKind};
 use leasehold_sim::plan::trial::Trial;
 use leasehold_text::duration::{in_seconds, rounded_duration};
-use leasehold_text::numbers::percent;
 
 use crate::commands::plan::problems::describe_lapse_cause;
-use crate::commands::plan::report::{MAX_DAYS, Report, days_text, growing_objects};
+use crate::commands::plan::report::{MAX_DAYS, Report, days_text, growing_objects, lapse_share};
 use crate::commands::plan::sweep::TIGHT;
 use crate::output::basis::Basis;
 use crate::output::stored_text::describe_storage;
@@ -239,7 +238,7 @@ fn renewals(report: &Report<'_>, is_stopped_by_limit: bool) -> Statement {
             Statement::broken(format!(
                 "Leases are NOT renewed in time{because}. In a simulated hour without any failure, \
                  partitions were not served for {} of the time.",
-                percent(margin.unserved_percent)
+                lapse_share(margin.unserved_percent)
             ))
         }
         Verdict::MayLapse => Statement::risk(format!(
