@@ -28,6 +28,7 @@ fn hot_tables_of_an_instance_are_listed() {
         "until 2026-03-20 ",
         "cost 900",
         "no answer within 1s",
+        "700  77.8 %",
         "table/7/3 alone has 1.33 times the average load of a node",
         "`leasehold hot table/7`",
     ] {

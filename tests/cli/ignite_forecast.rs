@@ -237,7 +237,7 @@ fn both_models_report_partitions_without_failover_apart() {
 
     let report = stdout_of(folder.path(), 0, "plan --data mine --model leasehold");
     assert!(
-        report.contains("can't fail over to another node wait for up to 3"),
+        report.contains("can't fail over to another node wait for up to 5m "),
         "{report}"
     );
 }

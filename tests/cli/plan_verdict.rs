@@ -195,7 +195,7 @@ fn cluster_without_availability_zones_loses_none() {
 fn long_wait_for_a_replacement_is_part_of_the_outage() {
     assert_verdict(
         "--replicas 1 --replace-after 1d",
-        &["crashes, the outage of 13 partitions lasts up to 86402.3 s."],
+        &["crashes, the outage of 13 partitions lasts up to 1d."],
     );
 }
 

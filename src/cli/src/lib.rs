@@ -12,9 +12,9 @@
 //! * `signals/` ends a command after Ctrl-C.
 //!
 //! Results go to standard output, and messages to standard error. `CommandError` in `output/mod.rs`
-//! has the exit codes: 0 for success, 1 for a failure, and 2 for a wrong command line.
-//! `output/gate.rs` decides the exit code of a command with `--fail-above`. If signal N ends a
-//! command before it is finished, the code is 128 + N. If the reader closes standard output early
+//! has the exit codes: 0 for success, 1 for a failure, and 2 for a wrong command line or settings
+//! file. `output/gate.rs` decides the exit code of a command with `--fail-above`. If signal N ends
+//! a command before it is finished, the code is 128 + N. If the reader closes standard output early
 //! (`| head`), a command that only prints ends with 0, and any other with 141.
 
 #![forbid(unsafe_code)]

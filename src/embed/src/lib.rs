@@ -5,9 +5,9 @@
 //! drivers by sockets, with the clocks of this machine. `leasehold node` runs it, and so can any
 //! other program.
 //!
-//! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the task
-//! that runs the node. [`handle`] gives other threads access to it, and [`statistics`] has the JSON
-//! of its HTTP API.
+//! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the loop
+//! that runs the node, on a thread of its own. [`handle`] gives other threads access to it, and
+//! [`statistics`] has the JSON of its HTTP API.
 //!
 //! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`]
 //! and [`bearer`] tokens. [`reload`] reads certificates and tokens again when their files change.
