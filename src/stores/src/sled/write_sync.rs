@@ -21,6 +21,8 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use crate::files::sync_directory;
 use crate::sled::directory::BLOBS;
 
+// With the feature `etcd`, the unit tests also link the library, so the symbol would exist twice.
+#[cfg(not(test))]
 #[allow(unsafe_code, reason = "only a symbol can replace sled's call")]
 mod replacement {
     use std::ffi::{c_int, c_uint};
