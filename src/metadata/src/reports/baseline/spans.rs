@@ -1,6 +1,6 @@
 //! [`Span`]: the sums of some batches, and the [`Figures`] that follow from them for a period.
 //!
-//! A period can end inside a span. The figures are then estimates, and come with [`Bounds`].
+//! A period can end inside a span. The figures are then estimates, and come with bounds.
 
 use std::ops::Range;
 use std::time::Duration;
