@@ -110,7 +110,8 @@ fn parse_line<'a>(line: &'a str, fields: &'a mut Fields) -> Result<(&'a str, Opt
             .is_ok()
         && fields.len() == 2
     {
-        (key, weight) = (fields.get(0), fields.get(1));
+        key = fields.get(0);
+        weight = fields.get(1);
     }
     match whole_number::parse(weight) {
         Some(weight) => Ok((key, Some(weight))),

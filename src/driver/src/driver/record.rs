@@ -58,7 +58,7 @@ impl Driver {
         );
     }
 
-    /// Lets the driver create tables if all nodes have told it which table ids they know.
+    /// Lets the driver create tables once each node has reported its highest table id.
     pub(super) fn end_wait_for_table_ids(&mut self) {
         let mut nodes = self.catalog.nodes().iter();
         if nodes.all(|name| self.topology.id_of(name).is_some()) {

@@ -268,8 +268,8 @@ impl Generator {
         }
     }
 
-    /// In one of four seeds, shortens `replace-after` so much that many faults outlast it. A
-    /// quarter of these seeds also have only one replica of each partition.
+    /// Shortens `replace-after` in a quarter of the seeds, so that many faults last longer than
+    /// that setting. A quarter of these seeds also have only one replica of each partition.
     fn draw_replacement(&mut self, scenario: &mut Scenario) {
         if self.is_one_in(4) && scenario.rules().hands_over_leases {
             scenario.failures.replace_after = Some(self.millis(1_000..=60_000));
