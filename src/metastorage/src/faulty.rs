@@ -111,6 +111,8 @@ impl FaultyStore {
     }
 }
 
+// A default method would hide the answer of the wrapped store.
+#[warn(clippy::missing_trait_methods)]
 impl Metastorage for FaultyStore {
     fn revision(&self) -> Result<Revision, StoreError> {
         self.store.revision()
@@ -202,6 +204,10 @@ impl Metastorage for FaultyStore {
 
     fn quota_usage(&self) -> Option<QuotaUsage> {
         self.store.quota_usage()
+    }
+
+    fn find_nested_prefix(&self, keys: &[&[u8]]) -> Result<Option<String>, StoreError> {
+        self.store.find_nested_prefix(keys)
     }
 
     fn find_foreign_key(
