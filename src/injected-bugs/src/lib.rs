@@ -164,6 +164,7 @@ macro_rules! inject {
 }
 
 impl Bug {
+    #[inline]
     const fn bit(self) -> u128 {
         1 << self as u32
     }

@@ -5,7 +5,7 @@
 //! And the bug must also be found in a cluster of 30 nodes.
 //!
 //! `cargo test --test injected_bugs -- --include-ignored --nocapture` prints a table of the
-//! results.
+//! results. With `LEASEHOLD_WRITE_GOLDEN=1`, it also saves them for the next run: see [`Hint`].
 
 // Bugs can't be enabled in a release build.
 #![cfg(debug_assertions)]
@@ -163,39 +163,37 @@ fn scenario_of(bug: Bug) -> &'static str {
     }
 }
 
-/// Returns all seeds that `check` runs by default, in the order in which to try them for this bug.
-///
-/// For a bug that only few seeds expose, the list begins at a seed that is known to expose it. If
-/// that seed stops doing so, the tests still pass, but take longer.
-/// `each_injected_bug_is_found_and_its_schedule_is_short` prints the seed to put here instead.
-fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
-    let first = match bug {
-        Bug::NoEpochCondition => 75,
-        Bug::SnapshotIgnoresDelta => 157,
-        Bug::ReplyMatchedByGroup => 308,
-        Bug::RenewOnlyWhenDue => 242,
-        Bug::HeartbeatIgnored => 158,
-        Bug::HeartbeatWhenStuck => 185,
-        Bug::DamagedPacketAccepted => 242,
-        Bug::FlappingNodeIgnored => 204,
-        Bug::DeltaWithoutPredecessor => 81,
-        Bug::DeletedKeysHalt => 256,
-        Bug::StalledHolderKept => 88,
-        Bug::StopWithoutStart => 408,
-        Bug::FailedWriteNotRepeated => 127,
-        Bug::WallClockIgnored => 74,
-        Bug::ZombieEndsSuccessor => 202,
-        Bug::EarlierGenerationIgnored => 53,
-        Bug::ShortGapBeginsTerm => 43,
-        Bug::OnlyLastChangesSent => 83,
-        Bug::DowntimeNotContinued => 60,
-        Bug::CommandRepeated => 127,
-        Bug::DenialTrusted => 44,
-        Bug::SingleDriverTrustsClock => 369,
-        Bug::ReplacedDriverKeepsSending => 241,
-        _ => 0,
-    };
-    (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
+/// Each line has the name of a bug, and the two numbers of its [`Hint`].
+const HINTS_FILE: &str = "tests/data/injected-bugs.txt";
+
+/// Where the searches for a bug have last succeeded, and where they begin. If the bug no longer
+/// shows there, the test still passes, but takes longer.
+#[derive(Default)]
+struct Hint {
+    /// The result of [`find_and_shrink`].
+    seed: u64,
+    /// The result of [`find_with_many_nodes`].
+    attempt: u64,
+}
+
+impl Hint {
+    fn read(bug: Bug) -> Self {
+        let hints = fs::read_to_string(HINTS_FILE).unwrap();
+        let name = format!("{bug:?} ");
+        let Some(numbers) = hints.lines().find_map(|line| line.strip_prefix(&name)) else {
+            return Self::default();
+        };
+        let (seed, attempt) = numbers.split_once(' ').unwrap();
+        Self {
+            seed: seed.parse().unwrap(),
+            attempt: attempt.parse().unwrap(),
+        }
+    }
+}
+
+/// All numbers below `end`, beginning at `first` and wrapping around.
+fn all_from(first: u64, end: u64) -> impl Iterator<Item = u64> {
+    (0..end).map(move |offset| (first + offset) % end)
 }
 
 /// Enables or disables `bug`, in the surroundings in which it can do harm.
@@ -237,8 +235,8 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 /// Searches for a violation that the bug causes in a cluster of [`MANY_NODES`] nodes. `short` is a
 /// shrunk scenario that exposes the bug in a small cluster.
 ///
-/// Returns the number of runs that the search took, 0 if the bug is exempt from this test, or
-/// `None` if no run exposed it.
+/// Returns the number of the attempt that exposed the bug, 0 if the bug is exempt from this test,
+/// or `None` if no attempt exposed it.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
         // These bugs need not be found with many nodes. `TooManyIdsPacked` has no effect with more
@@ -265,12 +263,17 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     });
     // Alternate between two kinds of run: the faults of `short` with another seed, which changes
     // the random delays, and the bug's full scenario with that seed.
-    let scenarios = (0..DEFAULT_SEEDS).flat_map(|seed| {
-        let delayed = Scenario {
-            seed,
-            ..short.clone()
+    let attempts = all_from(Hint::read(bug).attempt, 2 * DEFAULT_SEEDS).map(|attempt| {
+        let seed = attempt / 2;
+        let small = if attempt % 2 == 0 {
+            Scenario {
+                seed,
+                ..short.clone()
+            }
+        } else {
+            swarm.for_seed(seed)
         };
-        [delayed, swarm.for_seed(seed)]
+        (with_many_nodes(&small), attempt)
     });
     let stop = AtomicBool::new(false);
     let violation = |scenario: &Scenario, bug| {
@@ -279,13 +282,11 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         enable_bugs(None);
         result.expect("a store").violation
     };
-    let scenarios = scenarios
-        .map(|scenario| with_many_nodes(&scenario))
-        .zip(1..);
-    let mut valid = scenarios.filter(|(scenario, _)| scenario.validate().is_ok());
-    let (scenario, runs) = valid.find(|(scenario, _)| violation(scenario, Some(bug)).is_some())?;
+    let mut valid = attempts.filter(|(scenario, _)| scenario.validate().is_ok());
+    let (scenario, attempt) =
+        valid.find(|(scenario, _)| violation(scenario, Some(bug)).is_some())?;
     assert_eq!(violation(&scenario, None), None, "without {bug:?}");
-    Some(runs)
+    Some(attempt)
 }
 
 /// Searches for a seed with which the bug violates an invariant, and whose faults can be shrunk to
@@ -295,7 +296,7 @@ fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let swarm = parse(scenario_of(bug));
     set_bug(bug, true);
     let stop = AtomicBool::new(false);
-    let shrunk = seeds_for(bug).find_map(|seed| {
+    let shrunk = all_from(Hint::read(bug).seed, DEFAULT_SEEDS).find_map(|seed| {
         let (scenario, result) = run_seed(&swarm, seed);
         result.violation?;
         let short = MAX_RUNS.into_iter().find_map(|runs| {
@@ -319,10 +320,10 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
         let mut results = Vec::new();
         while let Some(bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
             let found = find_and_shrink(*bug);
-            let runs = found
+            let attempt = found
                 .as_ref()
                 .and_then(|(_, shrunk)| find_with_many_nodes(*bug, &shrunk.scenario));
-            results.push((*bug, found, runs));
+            results.push((*bug, found, attempt));
         }
         results
     };
@@ -334,14 +335,12 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
     });
     results.sort_by_key(|(bug, ..)| Bug::ALL.iter().position(|other| other == bug));
     let mut failures = Vec::new();
-    println!(" seed  operations  30 nodes  invariant             bug");
-    for (bug, result, runs) in &results {
+    let mut hints = String::new();
+    println!(" seed  operations  invariant             bug");
+    for (bug, result, attempt) in &results {
         let description = bug.description();
         let Some((seed, shrunk)) = result else {
-            println!(
-                "    -           -         -  {:<20}  {description}",
-                "not found"
-            );
+            println!("    -           -  {:<20}  {description}", "not found");
             failures.push(format!(
                 "{bug:?} has no short schedule in {DEFAULT_SEEDS} seeds"
             ));
@@ -350,16 +349,19 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
         let operations = shrunk.scenario.operations.len();
         let violation = shrunk.outcome.violation.as_ref().expect("a violation");
         let invariant = violation.invariant;
-        if runs.is_none() {
-            failures.push(format!("{bug:?} is not found with {MANY_NODES} nodes"));
+        match attempt {
+            Some(attempt) => hints += &format!("{bug:?} {seed} {attempt}\n"),
+            None => failures.push(format!("{bug:?} is not found with {MANY_NODES} nodes")),
         }
         println!(
-            "{seed:>5}  {operations:>10}  {:>8}  {:<20}  {description}",
-            runs.unwrap_or(0),
+            "{seed:>5}  {operations:>10}  {:<20}  {description}",
             invariant.name()
         );
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+    if std::env::var_os("LEASEHOLD_WRITE_GOLDEN").is_some() {
+        fs::write(HINTS_FILE, hints).unwrap();
+    }
 }
 
 #[test]
