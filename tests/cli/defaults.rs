@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::background::BackgroundProcess;
 use crate::support::command::{command, json_of, leasehold, stdout_of};
+use crate::support::flags::SLOW_STORE;
 use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0 --json";
@@ -136,7 +137,11 @@ fn simulations_store_whole_compact_batches() {
             "{flags}"
         );
     }
-    for command in ["plan --tables 2", "plan my.toml", "check my.toml"] {
+    for command in [
+        &format!("plan --tables 2 {SLOW_STORE}"),
+        &format!("plan my.toml {SLOW_STORE}"),
+        "check my.toml",
+    ] {
         let report = json_of(path, 0, &format!("{command} --json"));
         let values = &report["settings"]["values"];
         assert_eq!(values["format"], "compact", "{command}");

@@ -10,6 +10,7 @@ use leasehold_test_util::{RunningProcess, send_signal};
 use serde_json::json;
 
 use crate::support::command::{command, json_of, leasehold, outputs_of, run_command};
+use crate::support::flags::SLOW_STORE;
 use crate::support::ignite::record;
 
 /// Longest wait for a step of the server. It shares the processors with the other tests.
@@ -148,7 +149,11 @@ fn running_server_and_its_dump_are_imported() {
         json!(["8s", "300ms", "6500ms", "10m"])
     );
     assert_eq!(json!(record.ignite.zone_names), json!({"0": "Default"}));
-    let plan = json_of(path, 0, "plan --data leasehold-data --json");
+    let plan = json_of(
+        path,
+        0,
+        &format!("plan --data leasehold-data {SLOW_STORE} --json"),
+    );
     assert_eq!(plan["settings"]["values"]["detection"], "6500ms");
 
     let rocksdb = class_path

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::support::command::{
     command, json_of, leasehold, outputs_of, stderr_of, stdout_of, wait_for_outcome,
 };
+use crate::support::flags::SLOW_STORE;
 use crate::support::folders::{file_names, folder};
 use crate::support::reports::assert_fits_80_columns;
 
@@ -83,7 +84,7 @@ fn imported_listing_is_simulated_with_our_own_driver() {
         "{summary}"
     );
 
-    let settings = &json_of(path, 0, "plan --data mine --json")["settings"];
+    let settings = &json_of(path, 0, &format!("plan --data mine {SLOW_STORE} --json"))["settings"];
     assert_eq!(settings["values"]["model"], "leasehold");
     assert_eq!(settings["values"]["nodes"], 4);
     assert!(
