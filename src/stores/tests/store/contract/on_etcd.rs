@@ -13,6 +13,10 @@ use super::{bytes, run};
 /// Permits requests with the largest value of the contract.
 const LARGE_REQUESTS: &str = "--max-request-bytes=100000000";
 
+/// etcd gives up a request after 5 s and twice its election timeout. On a busy machine, it needs
+/// more than the usual 6 s for the largest value.
+const SLOW_REQUESTS: &str = "--election-timeout=20000";
+
 /// Opens an empty store. A write to another prefix comes first, so that revision 0 of the case is
 /// not a revision that an earlier case has compacted.
 fn open_empty(etcd: &Etcd, prefix: &str) -> RelativeRevisions<EtcdStore> {
@@ -24,7 +28,7 @@ fn open_empty(etcd: &Etcd, prefix: &str) -> RelativeRevisions<EtcdStore> {
 #[test]
 #[ignore = "needs etcd"]
 fn etcd_store_fulfils_the_contract() {
-    let etcd = Etcd::start(&[LARGE_REQUESTS]);
+    let etcd = Etcd::start(&[LARGE_REQUESTS, SLOW_REQUESTS]);
     for (name, case) in super::CASES {
         println!("{name}");
         case(&open_empty(&etcd, name));

@@ -7,6 +7,7 @@ use leasehold_metastorage::store::{
     Condition, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
     WatchEvent,
 };
+use leasehold_test_util::eventually;
 
 /// Shows revision `begin` of a store as revision 0.
 pub(super) struct RelativeRevisions<S> {
@@ -98,7 +99,13 @@ impl<S: Metastorage> Metastorage for RelativeRevisions<S> {
         if revision == 0 {
             return Ok(());
         }
-        let compacted = self.store.compact(revision + self.begin);
+        // On a busy machine, a large compaction may still be running when the call returns.
+        let compacted = eventually("the compaction ends", || {
+            match self.store.compact(revision + self.begin) {
+                Err(error @ StoreError::UnknownOutcome(_)) => Err(error),
+                result => Ok(result),
+            }
+        });
         compacted.map_err(|error| relative_error(error, self.begin))
     }
 }
