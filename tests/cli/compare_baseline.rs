@@ -111,6 +111,24 @@ fn longer_time_fails_after_new_processes_have_measured_it() {
     assert_eq!(names, [["columnar", "decode_us"]]);
 }
 
+/// The saved median stays very long, so only the fastest round has grown.
+#[test]
+fn growth_that_the_median_lacks_is_unsure() {
+    let folder = folder();
+    let path = folder.path();
+    save_single(path, |format| format["decode_us"]["min"] = json!(1e-6));
+    let output = leasehold(path, &format!("{COMPARE} --fail-above 5%")).expect_code(2);
+    let error = join_wrapped_lines(&output.stderr);
+    if error.contains("too busy to compare times") {
+        return;
+    }
+    let doubt = "The time to decode columnar may have grown by more than 5 %";
+    assert!(error.contains(doubt), "{error}");
+    let report = output.stdout_text();
+    assert_eq!(report.matches(" unsure\n").count(), 1, "{report}");
+    assert!(report.contains("A growth is unsure if"), "{report}");
+}
+
 #[test]
 fn times_that_cannot_be_compared_neither_pass_nor_fail() {
     let folder = folder();

@@ -53,6 +53,9 @@ pub(super) enum Finding {
     Above,
     /// The figure may or may not have grown by more than the limit.
     TooNoisy,
+    /// The fastest round or the median is above the limit, but chance or the load of the caches
+    /// could explain that.
+    Unconfirmed,
     Incomparable(Obstacle),
 }
 
@@ -75,6 +78,9 @@ pub struct Difference {
     noise_of_baseline: f64,
     /// The highest value that enough processes vouch for, in their medians too.
     confirmed: f64,
+    /// The value if it had changed like the lowest median. The fastest round of one of several
+    /// processes can be lucky enough to hide a growth, but its median can't.
+    pub(super) by_lowest_median: f64,
 }
 
 impl Difference {
@@ -89,6 +95,7 @@ impl Difference {
             obstacle: None,
             noise_of_baseline: 0.0,
             confirmed: now.bytes as f64,
+            by_lowest_median: now.bytes as f64,
         }
     }
 
@@ -99,6 +106,7 @@ impl Difference {
         figure: Figure,
         baseline: Reading,
         readings: &[Reading],
+        limit: Option<Threshold>,
     ) -> Option<Self> {
         let noise_of = |now: &Reading| {
             let of_now = now.noise * now.min.min(baseline.min);
@@ -111,17 +119,21 @@ impl Difference {
             let order = a.is_busy().cmp(&b.is_busy());
             order.then(upper_bound(a).total_cmp(&upper_bound(b)))
         })?;
-        let witnesses = readings
-            .iter()
-            .filter(|now| now.was_busy == Some(false) && now.min > baseline.min + noise_of(now));
+        let witnesses = readings.iter().filter(|now| {
+            let explained = noise_of(now).max(now.growth_from_caches(&baseline));
+            now.was_busy == Some(false) && now.min > baseline.min + explained
+        });
         let has_witnesses = witnesses.count() >= MIN_IDLE_PROCESSES;
         // One round of the baseline can have been lucky, for example in a short boost of the clock.
         // The medians don't show such a growth. They vary more, so they get some room.
         let by_median = baseline.min * (best.median / baseline.median + MIN_NOISE);
+        let idle = readings.iter().filter(|now| !now.is_busy());
+        let lowest_median = idle.map(|now| now.median).fold(best.median, f64::min);
+        // Load only adds time, so one idle process can show that a time is within its limit.
+        let needs_witnesses = may_have_grown(baseline.min, best.min)
+            && limit.is_none_or(|limit| limit.is_exceeded_by(baseline.min, best.min));
         let lacks_idle_processes = best.is_busy()
-            || (may_have_grown(baseline.min, best.min)
-                && !has_witnesses
-                && readings.iter().any(Reading::is_busy));
+            || (needs_witnesses && !has_witnesses && readings.iter().any(Reading::is_busy));
         Some(Self {
             format: format.to_owned(),
             figure,
@@ -140,6 +152,7 @@ impl Difference {
             } else {
                 baseline.min
             }),
+            by_lowest_median: baseline.min * lowest_median / baseline.median,
         })
     }
 
@@ -150,16 +163,22 @@ impl Difference {
         self.obstacle.is_none() && (has_shrunk || has_grown)
     }
 
+    /// Whether the fastest round has grown by more than the noise. Only [`is_real`](Self::is_real)
+    /// says whether that is confirmed.
+    pub fn seems_to_have_grown(&self) -> bool {
+        self.obstacle.is_none() && self.value > self.baseline + self.noise
+    }
+
     /// Whether another process could show that this time is shorter than it seems, or could remove
-    /// the noise that keeps it from being judged by `limit`.
+    /// the doubt that keeps it from being judged by `limit`.
     pub(super) fn is_worth_measuring_again(&self, limit: Option<Threshold>) -> bool {
         if let Some(obstacle) = self.obstacle {
             return obstacle == Obstacle::Busy;
         }
-        let is_too_noisy = limit.is_some_and(|limit| {
-            self.judge(limit) == Finding::TooNoisy && !self.is_baseline_too_noisy(limit)
+        let is_in_doubt = limit.is_some_and(|limit| {
+            self.judge(limit) != Finding::Within && !self.is_baseline_too_noisy(limit)
         });
-        self.figure != Figure::Size && (may_have_grown(self.baseline, self.value) || is_too_noisy)
+        self.figure != Figure::Size && (may_have_grown(self.baseline, self.value) || is_in_doubt)
     }
 
     pub(super) fn is_baseline_too_noisy(&self, limit: Threshold) -> bool {
@@ -176,8 +195,12 @@ impl Difference {
             is_above(self.baseline + self.noise) && is_above(self.value + self.noise);
         if self.is_real() && is_above(self.confirmed) {
             Finding::Above
+        } else if self.seems_to_have_grown() && is_above(self.value) {
+            Finding::Unconfirmed
         } else if could_hide_growth || is_above(self.value) {
             Finding::TooNoisy
+        } else if is_above(self.by_lowest_median) {
+            Finding::Unconfirmed
         } else {
             Finding::Within
         }
@@ -209,7 +232,7 @@ fn may_have_grown(baseline: f64, time: f64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Finding::{Above, Incomparable, TooNoisy, Within};
+    use super::Finding::{Above, Incomparable, TooNoisy, Unconfirmed, Within};
     use super::*;
 
     /// A reading of an idle machine, whose median is 3 % above the fastest round.
@@ -219,6 +242,7 @@ mod tests {
             median: 1.03 * min,
             noise: 0.005,
             drift: 0.0,
+            unevenness: 0.0,
             was_busy: Some(false),
         }
     }
@@ -237,12 +261,13 @@ mod tests {
         }
     }
 
-    fn difference(baseline: Reading, readings: &[Reading]) -> Difference {
-        Difference::of_time("compact", Figure::Encode, baseline, readings).unwrap()
+    fn difference(baseline: Reading, readings: &[Reading], limit: Option<Threshold>) -> Difference {
+        Difference::of_time("compact", Figure::Encode, baseline, readings, limit).unwrap()
     }
 
     fn judge(baseline: Reading, readings: &[Reading], limit: &str) -> Finding {
-        difference(baseline, readings).judge(Threshold::parse(limit).unwrap())
+        let limit = Threshold::parse(limit).unwrap();
+        difference(baseline, readings, Some(limit)).judge(limit)
     }
 
     #[test]
@@ -259,8 +284,8 @@ mod tests {
             judge(&[slow, slow, busy(105.0)]),
             Incomparable(Obstacle::Busy)
         );
-        assert_eq!(judge(&[slow, slow, unjudged]), TooNoisy);
-        assert_eq!(judge(&[slow, slow, noisy(105.0)]), TooNoisy);
+        assert_eq!(judge(&[slow, slow, unjudged]), Unconfirmed);
+        assert_eq!(judge(&[slow, slow, noisy(105.0)]), Unconfirmed);
     }
 
     #[test]
@@ -269,8 +294,42 @@ mod tests {
             min: 90.0,
             ..idle(100.0)
         };
-        assert_eq!(judge(lucky, &[idle(100.0); 3], "5"), TooNoisy);
+        assert_eq!(judge(lucky, &[idle(100.0); 3], "5"), Unconfirmed);
         assert_eq!(judge(lucky, &[idle(110.0); 3], "5"), Above);
+    }
+
+    #[test]
+    fn one_lucky_round_of_a_new_process_hides_no_growth() {
+        let lucky = Reading {
+            min: 101.0,
+            ..idle(105.0)
+        };
+        let judge = |readings: &[Reading]| judge(idle(100.0), readings, "3");
+        assert_eq!(judge(&[idle(105.0), lucky, busy(100.0)]), Unconfirmed);
+        assert_eq!(judge(&[lucky, idle(102.0)]), Within);
+        let limit = Threshold::parse("3").ok();
+        assert!(difference(idle(100.0), &[lucky], limit).is_worth_measuring_again(limit));
+    }
+
+    #[test]
+    fn growth_that_the_caches_explain_is_unconfirmed() {
+        let reading = |min, spread: f64, unevenness| Reading {
+            median: (1.0 + spread) * min,
+            unevenness,
+            ..idle(min)
+        };
+        for (spread, now, unevenness, expected) in [
+            (0.2, 109.0, 0.0, Unconfirmed),
+            (0.2, 111.0, 0.0, Above),
+            (0.2, 125.0, 0.02, Unconfirmed),
+            (0.2, 135.0, 0.02, Above),
+            (0.04, 105.0, 0.0, Above),
+            (0.04, 105.0, 0.02, Unconfirmed),
+        ] {
+            let readings = [reading(now, spread, unevenness); 3];
+            let finding = judge(reading(100.0, spread, 0.0), &readings, "3");
+            assert_eq!(finding, expected, "{spread} {now} {unevenness}");
+        }
     }
 
     #[test]
@@ -287,6 +346,18 @@ mod tests {
         }
         let readings = [busy(150.0), idle(100.0)];
         assert_eq!(judge(idle(100.0), &readings, "5"), Within);
+    }
+
+    #[test]
+    fn one_idle_process_within_the_limit_passes_however_busy_the_others_were() {
+        let readings = [busy(150.0), idle(110.0), busy(150.0), busy(150.0)];
+        assert_eq!(judge(idle(100.0), &readings, "20"), Within);
+        assert_eq!(
+            judge(idle(100.0), &readings, "5"),
+            Incomparable(Obstacle::Busy)
+        );
+        let without_limit = difference(idle(100.0), &readings, None);
+        assert_eq!(without_limit.obstacle, Some(Obstacle::Busy));
     }
 
     #[test]
@@ -319,8 +390,9 @@ mod tests {
             (idle(100.0), busy(100.0), "5", true),
             (busy(100.0), idle(200.0), "5", false),
         ] {
+            let threshold = Threshold::parse(limit).ok();
             let is_worth =
-                difference(baseline, &[now]).is_worth_measuring_again(Threshold::parse(limit).ok());
+                difference(baseline, &[now], threshold).is_worth_measuring_again(threshold);
             assert_eq!(is_worth, expected, "{} {limit}", now.min);
         }
     }

@@ -3,6 +3,7 @@
 
 use leasehold_format::quoting::escape_control;
 use leasehold_metadata::reports::gate::{Limits, Threshold, Verdict};
+use leasehold_text::numbers::growth;
 
 use crate::baseline::difference::{Difference, Figure, Finding, Obstacle};
 use crate::baseline::entry::{Entry, Figures, processor};
@@ -41,6 +42,15 @@ impl BatchDifferences {
 
     fn describe(&self, row: &Difference) -> String {
         format!("{} {}{}", row.figure.phrase(), row.format, self.place())
+    }
+
+    fn describe_unconfirmed(&self, row: &Difference, limit: Threshold) -> String {
+        format!(
+            "The {} may have grown by more than {limit}: its fastest round has changed by {}, and its median by {}. Chance or other programs could explain that, so try again when the machine is idle, or raise the limit for times.",
+            self.describe(row),
+            row.change_text(),
+            growth(row.baseline, row.by_lowest_median)
+        )
     }
 
     /// A sentence for each format that can no longer store the batch.
@@ -127,6 +137,7 @@ impl Differences {
     fn compare(&self, saved: &[Entry], processes: &[Vec<Entry>]) -> Vec<Difference> {
         let main_names = FormatVariant::COMPARED.map(FormatVariant::name);
         let has_times = self.limits.is_none_or(|limits| limits.time.is_some());
+        let time_limit = self.limits.and_then(|limits| limits.time);
         let is_other_processor = self.baseline.processor != processor();
         let drift_of = |now: &Vec<Entry>| Drift::between(saved, now);
         let drifts: Vec<_> = processes.iter().map(drift_of).collect();
@@ -162,7 +173,9 @@ impl Differences {
                     .map(|(figures, drift)| read(figures, *drift))
                     .collect();
                 let before = read(before, Drift::default());
-                if let Some(mut row) = Difference::of_time(name, figure, before, &readings) {
+                if let Some(mut row) =
+                    Difference::of_time(name, figure, before, &readings, time_limit)
+                {
                     if is_other_processor {
                         row.obstacle = Some(Obstacle::OtherProcessor);
                     }
@@ -221,6 +234,7 @@ impl Differences {
                         batch.describe(row),
                         row.change_text()
                     )),
+                    Finding::Unconfirmed => doubts.push(batch.describe_unconfirmed(row, limit)),
                     Finding::TooNoisy => noisy.push((batch, row, limit)),
                     Finding::Within | Finding::Incomparable(_) => {}
                 }

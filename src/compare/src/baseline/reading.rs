@@ -31,6 +31,16 @@ const NOISE_PER_SPREAD: f64 = 5.0;
 /// depends on the caches can be much higher, although its fastest round repeats well.
 const MAX_SPREAD_OF_ROUNDS: f64 = 0.15;
 
+/// The fastest round can be luckier in one process than in any other, by up to this share of its
+/// distance from the median.
+const LUCK_OF_FASTEST_ROUND: f64 = 0.5;
+
+/// Programs on other cores slow a codec through the shared caches, which the fixed work does not
+/// use. They make the rounds of all codecs more uneven, and cost most to those whose rounds were
+/// uneven before. For each percent of added unevenness, the fastest round can rise by half of its
+/// distance from the median.
+const RISE_PER_UNEVENNESS: f64 = 50.0;
+
 /// One time of one process, in microseconds.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
@@ -42,6 +52,8 @@ pub(super) struct Reading {
     pub noise: f64,
     /// The [share](Drift::share) for which the times are corrected.
     pub drift: f64,
+    /// The [added unevenness](Drift::unevenness) of the process.
+    pub unevenness: f64,
     /// `None` if the measurement was too short to tell.
     pub was_busy: Option<bool>,
 }
@@ -59,12 +71,20 @@ impl Reading {
                 .max(NOISE_PER_SPREAD * unsteadiness)
                 .max(drift.noise),
             drift: drift.share,
+            unevenness: drift.unevenness,
             was_busy: conditions.machine_was_busy,
         }
     }
 
     pub(super) fn is_busy(&self) -> bool {
         self.was_busy == Some(true)
+    }
+
+    /// The largest growth since `baseline` that the state of the caches can explain, in
+    /// microseconds.
+    pub(super) fn growth_from_caches(&self, baseline: &Self) -> f64 {
+        let share = LUCK_OF_FASTEST_ROUND + RISE_PER_UNEVENNESS * self.unevenness;
+        share * (baseline.median - baseline.min)
     }
 }
 
@@ -80,6 +100,9 @@ pub(super) struct Drift {
     share: f64,
     /// The share of a time that is uncertain because of the change.
     noise: f64,
+    /// The share by which the medians of most formats have moved away from their fastest rounds.
+    /// Slower code does not change it, because it slows all rounds alike. It is never negative.
+    unevenness: f64,
 }
 
 impl Drift {
@@ -87,34 +110,46 @@ impl Drift {
     /// alone can change with the compiler, and all formats can really become slower together.
     pub(super) fn between(saved: &[Entry], now: &[Entry]) -> Self {
         let mut of_fixed_work = None;
-        let mut changes = Vec::new();
-        let change = |(before, now): (Micros, Micros)| now.min / before.min - 1.0;
+        let mut times = Vec::new();
         for name in FormatVariant::COMPARED.map(FormatVariant::name) {
             let figures = |entries| Entry::find(entries, &name)?.figures;
             if let Some((before, now)) = figures(saved).zip(figures(now)) {
-                changes.push(change((before.encode, now.encode)));
-                changes.push(change((before.decode, now.decode)));
+                times.extend([(before.encode, now.encode), (before.decode, now.decode)]);
                 let fixed_work = before.conditions.fixed_work_us;
-                of_fixed_work = fixed_work.zip(now.conditions.fixed_work_us).map(change);
+                of_fixed_work = fixed_work
+                    .zip(now.conditions.fixed_work_us)
+                    .map(|(before, now)| now.min / before.min - 1.0);
             }
         }
-        changes.sort_by(f64::total_cmp);
-        let of_formats = percentile(&changes, 50).unwrap_or_default();
+        let of_formats = median_change(&times, |time| time.min);
+        let unevenness = median_change(&times, |time| time.median / time.min).max(0.0);
         let Some(of_fixed_work) = of_fixed_work else {
             return Self {
                 share: 0.0,
                 noise: (NOISE_PER_UNEXPLAINED_CHANGE * of_formats.abs()).min(1.0),
+                unevenness,
             };
         };
         // The middle one of the three is the smaller change if both have the same sign.
         let mut shares = [0.0, of_fixed_work, of_formats];
         shares.sort_by(f64::total_cmp);
         let [_, share, _] = shares;
+        // The times of a machine that is twice as fast are doubled, which is a correction of 100 %.
+        let correction = share.abs() / (1.0 + share).min(1.0);
         Self {
             share,
-            noise: NOISE_PER_DRIFT * share.abs(),
+            noise: NOISE_PER_DRIFT * correction,
+            unevenness,
         }
     }
+}
+
+/// The median share by which a figure has changed, over pairs of a saved and a new time.
+fn median_change(times: &[(Micros, Micros)], figure: fn(Micros) -> f64) -> f64 {
+    let change = |&(before, now): &(Micros, Micros)| figure(now) / figure(before) - 1.0;
+    let mut changes: Vec<_> = times.iter().map(change).collect();
+    changes.sort_by(f64::total_cmp);
+    percentile(&changes, 50).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -172,6 +207,30 @@ mod tests {
     }
 
     #[test]
+    fn only_higher_medians_of_most_formats_add_unevenness() {
+        for (time, median_of_compact, median_of_others, percent) in [
+            (100.0, 100.0, 103.0, 3.0),
+            (100.0, 150.0, 100.0, 0.0),
+            (200.0, 200.0, 200.0, 0.0),
+        ] {
+            let mut now = entries(100.0, time, time);
+            for entry in &mut now {
+                let figures = entry.figures.as_mut().unwrap();
+                figures.encode.median = if entry.name.starts_with("compact") {
+                    median_of_compact
+                } else {
+                    median_of_others
+                };
+                figures.decode.median = figures.encode.median;
+            }
+            let saved = entries(100.0, 100.0, 100.0);
+            let added = Drift::between(&saved, &now).unevenness;
+            assert_eq!((100.0 * added).round(), percent);
+            assert_eq!(Drift::between(&now, &saved).unevenness, 0.0);
+        }
+    }
+
+    #[test]
     fn common_change_is_noise_if_the_baseline_has_no_fixed_work() {
         let mut saved = entries(100.0, 100.0, 100.0);
         for figures in saved.iter_mut().flat_map(|entry| &mut entry.figures) {
@@ -194,6 +253,8 @@ mod tests {
             (4, 103.0, 100.0, 5.0),
             (100, 109.0, 100.0, 20.0),
             (100, 103.0, 92.0, 4.0),
+            (100, 103.0, 50.0, 50.0),
+            (100, 103.0, 200.0, 50.0),
         ] {
             let conditions = Conditions {
                 rounds,

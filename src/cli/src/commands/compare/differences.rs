@@ -15,6 +15,9 @@ use crate::output::{Table, count, counted, escape_control, page, paragraph};
 const TIMES_NOTE: &str = "Each time is that of the fastest round. Its change is real only if it \
     exceeds the noise.";
 
+const UNSURE_NOTE: &str =
+    "A growth is unsure if chance, or other programs that share the caches, could explain it.";
+
 const HEADER: [&str; 7] = ["format", "", "baseline", "now", "change", "noise", ""];
 
 /// The columns that a terminal aligns right.
@@ -55,6 +58,9 @@ fn notes(differences: &Differences) -> Vec<String> {
     let sizes = format!("Since the baseline, {} changed", changed(true, "size"));
     if differences.has_compared_times() {
         notes.push(TIMES_NOTE.to_owned());
+        if differences.rows().any(is_unsure) {
+            notes.push(UNSURE_NOTE.to_owned());
+        }
         notes.extend(differences.drift().map(describe_drift));
         let times = changed(false, "time");
         notes.push(format!("{sizes}, and {times} really changed."));
@@ -127,9 +133,14 @@ fn amount(figure: Figure, value: f64) -> String {
     }
 }
 
-/// The word for a real change, or an empty text.
+fn is_unsure(row: &Difference) -> bool {
+    row.seems_to_have_grown() && !row.is_real()
+}
+
+/// The word for a change above the noise, or an empty text.
 fn word_for_change(row: &Difference) -> &'static str {
     match (row.figure, row.value > row.baseline) {
+        _ if is_unsure(row) => "unsure",
         _ if !row.is_real() => "",
         (Figure::Size, true) => "LARGER",
         (Figure::Size, false) => "smaller",
