@@ -1,6 +1,7 @@
-//! Time and memory for reading large listings, with `leasehold encode` and `leasehold import`.
+//! Time and memory for reading large listings and a day of small ones, with `leasehold encode` and
+//! `leasehold import`.
 //!
-//! `cargo bench --bench listing`. Only for Linux. Needs 1 GB in the temporary directory.
+//! `cargo bench --bench listing`. Only for Linux. Needs 3 GB in the temporary directory.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,6 +28,9 @@ use support::{Options, number};
 
 const PARTITIONS: u64 = 1_000;
 const NODES: u64 = 50;
+
+/// One in this many leases moves from one listing to the next.
+const LEASES_PER_MOVE: u64 = 100;
 
 /// A way to print leases.
 struct Shape {
@@ -69,26 +73,36 @@ const KUBECTL: Shape = Shape {
     },
 };
 
-const ENCODE: &str = "encode leases --format compact -o batch.bin";
-const IMPORT: &str = "import leases";
+const ENCODE: &str = "encode --format compact -o batch.bin";
+const IMPORT: &str = "import";
+const IMPORT_HISTORY: &str = "import --every 1m";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let (mut rows, mut results) = (Vec::new(), Vec::new());
-    for (shape, leases, command) in [
-        (CSV, 1_000_000, ENCODE),
-        (CSV_WITH_TIMES, 1_000_000, ENCODE),
-        (KAFKA, 1_000_000, ENCODE),
-        (KUBECTL, 1_000_000, ENCODE),
-        (CSV_WITH_TIMES, 4_000_000, ENCODE),
-        (CSV_WITH_TIMES, 1_000_000, IMPORT),
+    for (shape, leases, files, command) in [
+        (CSV, 1_000_000, 1, ENCODE),
+        (CSV_WITH_TIMES, 1_000_000, 1, ENCODE),
+        (KAFKA, 1_000_000, 1, ENCODE),
+        (KUBECTL, 1_000_000, 1, ENCODE),
+        (CSV_WITH_TIMES, 4_000_000, 1, ENCODE),
+        (CSV_WITH_TIMES, 1_000_000, 1, IMPORT),
+        (KAFKA, 25_000, 1_440, IMPORT_HISTORY),
+        (KUBECTL, 25_000, 1_440, IMPORT_HISTORY),
     ] {
         let folder = tempfile::tempdir()?;
-        let bytes = write_listing(&folder.path().join("leases"), &shape, leases)?;
         let mut program = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-        let cost = process::measure(program.args(command.split(' ')).current_dir(&folder));
+        program.args(command.split(' ')).current_dir(&folder);
+        let mut bytes = 0;
+        for minute in 0..files {
+            let name = format!("{minute:04}.txt");
+            bytes += write_listing(&folder.path().join(&name), &shape, leases, minute)?;
+            program.arg(name);
+        }
+        let cost = process::measure(&mut program);
         let command = command.split(' ').next().unwrap();
         rows.push(vec![
             format!("`{command}`, {}", shape.name),
+            number(files as f64, 0),
             number(leases as f64, 0),
             number(bytes as f64 / 1e6, 0),
             number(cost.real_seconds, 2),
@@ -97,6 +111,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         results.push(json!({
             "command": command,
             "shape": shape.name,
+            "files": files,
             "leases": leases,
             "file_bytes": bytes,
             "real_s": cost.real_seconds,
@@ -105,8 +120,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let header = [
         "command and file",
+        "files",
         "leases",
-        "file MB",
+        "input MB",
         "real s",
         "memory MB",
     ];
@@ -115,12 +131,18 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Returns the size of the file.
-fn write_listing(path: &Path, shape: &Shape, leases: u64) -> Result<u64, Box<dyn Error>> {
+fn write_listing(
+    path: &Path,
+    shape: &Shape,
+    leases: u64,
+    minute: u64,
+) -> Result<u64, Box<dyn Error>> {
     let mut out = BufWriter::new(File::create(path)?);
     out.write_all(shape.header.as_bytes())?;
     let mut random = SplitMix64::new(1);
     for index in 0..leases {
-        let holder = random.below(NODES);
+        let moves = (minute + index % LEASES_PER_MOVE) / LEASES_PER_MOVE;
+        let holder = (random.below(NODES) + moves) % NODES;
         let start = 1_774_000_000_000 + random.below(86_400_000);
         let line = (shape.line)(index / PARTITIONS, index % PARTITIONS, holder, start);
         writeln!(out, "{line}")?;

@@ -31,6 +31,8 @@ any other duration of a setting or a scenario | 10,000 days | check --for 10001d
 leases of a compared batch | 4,000,000 | compare --leases 4000001 | to 4000000
 values in a list | 20 | compare --leases 1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21 | at most 20
 `--age` | 50 years | compare --age 51y | at most 50 years
+`--every` | 1 s to 31 days | import a b --every 999ms | from 1s to 31d
+time from the first listing to the last | 31 days | import a b c --every 16d | the limit is 31d
 `--rounds` | 5 to 100,000 | compare --rounds 4 | 5..=100000
 partitions of a forecast | 1 to 2,000,000 | plan --leases 2000025 | 1 to 2,000,000
 values of a range of `--sweep` | 2 to 32 | plan --sweep nodes=3..90:33 | from 2 to 32

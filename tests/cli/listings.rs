@@ -212,11 +212,71 @@ fn page_does_not_keep_the_line_breaks_of_the_terminal() {
 }
 
 #[test]
-fn list_is_imported_alone() {
-    let folder = with_input(TOPICS);
+fn outputs_of_running_systems_are_read() {
+    for (name, expected) in [
+        (
+            "elasticsearch-8.15-relocating",
+            "10 leases, 4 tables, 2 nodes",
+        ),
+        ("kafka-4.1-broker-down", "11 leases, 3 tables, 2 nodes"),
+        ("kubectl-1.34", "10 leases, 5 tables, 10 nodes"),
+        (
+            "opensearch-2.19-search-replicas",
+            "5 leases, 2 tables, 2 nodes",
+        ),
+    ] {
+        let command = format!("compare tests/data/listings/{name}.txt --steps");
+        let report = leasehold(env!("CARGO_MANIFEST_DIR"), &command).quiet_stdout();
+        assert!(report.contains(expected), "{report}");
+    }
+}
+
+#[test]
+fn each_command_needs_lenient_for_a_listing_that_lacks_rows() {
+    let (cut_off, _) = TOPICS.trim_end().rsplit_once('\n').unwrap();
+    for reader in READERS {
+        let folder = with_input(cut_off);
+        let error = stderr_of(folder.path(), 1, reader);
+        assert!(error.contains("add --lenient"), "{error}");
+        assert_eq!(file_names(folder.path()), ["input"]);
+        let warning = stderr_of(folder.path(), 0, &format!("{reader} --lenient"));
+        assert!(warning.contains("but the file has only 23"), "{warning}");
+    }
+}
+
+#[test]
+fn imported_leases_get_the_expirations_of_our_driver() {
+    let rows = (0..30).map(|index| {
+        let expiration = 1_773_990_000 + [-500, 5, 40, 3_600][index % 4];
+        format!("t,{index},n{},1773980000.5,{expiration}\n", index % 3)
+    });
+    let folder = with_input(rows.collect::<String>());
+    let path = folder.path();
+    stdout_of(path, 0, "encode input --format columnar -o batch.bin");
+    fs::write(path.join("lines"), stdout_of(path, 0, "decode batch.bin")).unwrap();
+    for file in ["input", "lines"] {
+        stdout_of(path, 0, &format!("import {file} --data {file}.data"));
+        let run = format!("run --data {file}.data --for 1m --speed max --listen 127.0.0.1:0");
+        let run = stdout_of(path, 0, &run);
+        assert!(
+            run.contains("no outage") && run.contains("30 of 30"),
+            "{run}"
+        );
+    }
+}
+
+#[test]
+fn json_lines_are_imported_alone() {
+    let folder = with_input("[]");
     let error = stderr_of(folder.path(), 2, "import input input");
     assert!(error.contains("import it without other files"), "{error}");
     assert_eq!(file_names(folder.path()), ["input"]);
+}
+
+#[test]
+fn age_can_be_at_its_limit() {
+    let folder = with_input(TOPICS);
+    stdout_of(folder.path(), 0, "import input --age 50y");
 }
 
 #[test]

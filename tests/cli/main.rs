@@ -51,6 +51,7 @@ mod interface;
 mod layouts;
 mod leases_flag;
 mod limits;
+mod listing_history;
 mod listings;
 #[cfg(target_os = "linux")]
 mod machine;

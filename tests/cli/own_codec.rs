@@ -3,7 +3,7 @@
 use leasehold::compare::{Codec, CodecErrorKind, Subject, measure};
 use leasehold::{Format, HybridTimestamp, Lease, LeaseBatch, decode, encode};
 use leasehold_input::lease_file::LeaseFile;
-use leasehold_input::listing::ColumnNames;
+use leasehold_input::listing::ReadOptions;
 use leasehold_test_util::vectors::vectors;
 
 use crate::support::command::json_of;
@@ -19,7 +19,7 @@ fn three_leases() -> Subject {
     let csv = b"1,0,a,1970-01-01T00:00:01,1970-01-01T00:00:09\n\
                 1,1,b,1970-01-01T00:00:02,1970-01-01T00:00:09\n\
                 1,2,a,1970-01-01T00:00:03,1970-01-01T00:00:09";
-    let file = LeaseFile::read(&mut &csv[..], &ColumnNames::default(), 0).unwrap();
+    let file = LeaseFile::read(&mut &csv[..], &ReadOptions::default(), 0).unwrap();
     Subject::from_file("three", file).unwrap()
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_input::listing::{ColumnNames, Listing};
+use leasehold_input::listing::{Listing, ReadOptions};
 use leasehold_test_util::eventually;
 use serde_json::{Value, json};
 
@@ -159,7 +159,7 @@ fn stored_batch_is_measured_with_its_gaps_unless_they_are_too_many() {
     let folder = folder();
     for (last, is_measured) in [(1_000, true), (20_000_000, false)] {
         let csv = format!("1,0,a,1700000000,\n1,{last},b,1700000001,\n");
-        let leases = Listing::read(&mut csv.as_bytes(), &ColumnNames::default()).unwrap();
+        let leases = Listing::read(&mut csv.as_bytes(), &ReadOptions::default()).unwrap();
         let batch = leases.to_batch(Duration::ZERO).unwrap();
         let bytes = leasehold::encode(leasehold::Format::Naive, &batch).unwrap();
         fs::write(folder.path().join("batch.bin"), bytes).unwrap();

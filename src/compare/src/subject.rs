@@ -19,7 +19,7 @@ use leasehold_format::model::lease::LeaseRef;
 use leasehold_format::model::workload::Workload;
 use leasehold_input::json_lines::{self, MAX_LEASES};
 use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
-use leasehold_input::listing::{ColumnNames, Listing, ListingSummary};
+use leasehold_input::listing::{Listing, ListingSummary, ReadOptions};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_text::duration::short_duration;
@@ -167,12 +167,12 @@ impl Subject {
     /// old.
     ///
     /// # Errors
-    /// If the file can't be read, is invalid, leaves a holder open, or is larger than 1 GiB. The
+    /// If the file can't be read, is invalid or incomplete, or is larger than 1 GiB. The
     /// limits of [`new`](Self::new) apply too.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
         let name = path.as_ref().display().to_string();
         let mut input = File::open(path).map_err(|error| SubjectError::new(&name, error))?;
-        let file = LeaseFile::read(&mut input, &ColumnNames::default(), MAX_FILE_BYTES);
+        let file = LeaseFile::read(&mut input, &ReadOptions::default(), MAX_FILE_BYTES);
         let file = file.map_err(|error| SubjectError::new(&name, error))?;
         let subject = Self::from_file(&name, file)?;
         match subject.doubt() {
@@ -194,7 +194,7 @@ impl Subject {
                     ..subject
                 })
             }
-            LeaseFile::Listing(listing) => Self::from_listing(name, Arc::new(listing), DEFAULT_AGE),
+            LeaseFile::Listing(listing) => Self::from_listing(name, listing.into(), DEFAULT_AGE),
         };
         subject.map_err(|error| SubjectError::new(name, error))
     }

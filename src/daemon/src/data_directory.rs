@@ -81,12 +81,17 @@ impl NewDataDirectory {
         })
     }
 
-    /// Creates the new store.
-    pub fn create_store(&self) -> Result<SledStore, StoreError> {
+    /// Creates the new store. With [`defer_sync`](SledOptions::defer_sync), sync it before
+    /// [`finish`](Self::finish).
+    pub fn create_store(&self, defer_sync: bool) -> Result<SledStore, StoreError> {
         // A signal has to wait, because sled would create the removed directories again.
         let _temporaries = Temporaries::lock();
         let store = store_path(self.temp_directory.path());
-        SledStore::open(store, SledOptions::create_if_missing())
+        let options = SledOptions {
+            defer_sync,
+            ..SledOptions::create_if_missing()
+        };
+        SledStore::open(store, options)
     }
 
     /// Gives the store its final name and syncs the directory.

@@ -85,7 +85,7 @@ pub fn restore<E>(
             NewDataDirectory::prepare(&temporary.path().join("data"))?
         }
     };
-    let store = directory.create_store()?;
+    let store = directory.create_store(false)?;
 
     // 2. Copy the keys of the backup into that store.
     let loaded = store.load_backup(backup, |entry, copied| check.add(copied.revision, entry));

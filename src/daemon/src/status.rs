@@ -6,6 +6,7 @@ use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
+use leasehold_metadata::catalog::imported_listings::ImportedListings;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::StoreSettings;
 use schemars::JsonSchema;
@@ -48,6 +49,8 @@ pub struct Status {
     pub snapshot_every: u64,
     /// For a cluster that was imported without the starts of its leases: the ages that they got.
     pub assumed_starts: Option<AssumedAges>,
+    /// For a cluster that was imported from several listings: the history that they have become.
+    pub listings: Option<ImportedListings>,
     /// Speed of cluster time: a factor, or `max`.
     pub speed: String,
     /// Seed of the cluster.

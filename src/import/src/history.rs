@@ -16,7 +16,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_metadata::records::facts::{EndReason, TableChanges};
+use leasehold_metadata::records::facts::{BatchFacts, EndReason, TableChanges};
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::{SizeEstimator, UnstoredLog};
 use leasehold_metadata::records::{
@@ -25,6 +25,8 @@ use leasehold_metadata::records::{
 use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 use leasehold_text::percentile::percentile_of_counts;
+
+use crate::summary::ImportedBatches;
 
 /// The lease interval that is estimated from the renewals is rounded to a multiple of this time.
 const INTERVAL_STEP: Duration = Duration::from_millis(100);
@@ -36,7 +38,12 @@ pub(crate) struct History {
     revision: Revision,
     /// The time in the last written heartbeat.
     time: HybridTimestamp,
-    batches: Option<ImportedBatches>,
+    batches: ImportedBatches,
+    /// What is unusual about the last batch.
+    facts: BatchFacts,
+    /// A histogram for estimating the lease interval. The key is the rounded time from the write
+    /// of a renewal to its new expiration, and the value is the number of such renewals.
+    intervals: BTreeMap<Duration, u64>,
     /// The partitions whose first lease is not accepted yet. Changes to their leases count as
     /// caused by a new table.
     new_groups: GroupSet,
@@ -45,28 +52,15 @@ pub(crate) struct History {
     deltas: Option<UnstoredLog>,
 }
 
-/// A summary of the batches that have been stored so far. It exists from the first batch on.
-pub(crate) struct ImportedBatches {
-    pub count: u64,
-    /// The size of all batches as Ignite has stored them, without the header that leasehold adds
-    /// to each.
-    pub bytes: u64,
-    pub first: SizeRecord,
-    pub last: SizeRecord,
-    /// The leases of the last batch.
-    pub leases: LeaseBatch,
-    /// A histogram for estimating the lease interval. The key is the rounded time from the write
-    /// of a renewal to its new expiration, and the value is the number of such renewals.
-    intervals: BTreeMap<Duration, u64>,
-}
-
 impl History {
     pub(crate) fn new(store: &SledStore) -> Result<Self, StoreError> {
         Ok(Self {
             writer: store.write_history()?,
             revision: 0,
             time: HybridTimestamp::MIN,
-            batches: None,
+            batches: ImportedBatches::default(),
+            facts: BatchFacts::default(),
+            intervals: BTreeMap::new(),
             new_groups: GroupSet::default(),
             sizes: SizeEstimator::default(),
             deltas: None,
@@ -74,17 +68,16 @@ impl History {
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.batches.is_none()
+        self.batches.count == 0
     }
 
     pub(crate) fn last_batch_revision(&self) -> Option<Revision> {
-        Some(self.batches.as_ref()?.last.revision)
+        (!self.is_empty()).then_some(self.batches.last_revision)
     }
 
     /// Whether the last batch has leases of distribution zones.
     pub(crate) fn has_zone_leases(&self) -> bool {
-        let batches = self.batches.as_ref();
-        batches.is_some_and(|batches| batches.leases.first_zone().is_some())
+        self.batches.leases.first_zone().is_some()
     }
 
     /// The time of the last revision.
@@ -92,9 +85,12 @@ impl History {
         self.time
     }
 
-    /// Estimates the lease interval from the renewals so far. `None` before the first renewal.
+    /// Estimates the lease interval as the time from the write of a renewal to its new expiration.
+    /// This takes the median of all renewals so far, so that a few slow writes don't change the
+    /// result. `None` before the first renewal.
     pub(crate) fn lease_interval(&self) -> Option<Duration> {
-        self.batches.as_ref()?.lease_interval()
+        let counts = self.intervals.iter().map(|(time, count)| (*time, *count));
+        percentile_of_counts(counts, 50).filter(|median| !median.is_zero())
     }
 
     /// Stores a heartbeat for each revision up to `revision`, because our store can't skip
@@ -136,8 +132,12 @@ impl History {
         })?;
         // The first batch has no predecessor. It is compared with itself, so its size record names
         // no cause.
-        let earlier = self.batches.as_ref();
-        let previous = earlier.map_or(&batch, |batches| &batches.leases);
+        let is_first = self.is_empty();
+        let previous = if is_first {
+            &batch
+        } else {
+            &self.batches.leases
+        };
         let mut tables = TableChanges::default();
         let (cause, prolonged_until) =
             find_cause(previous, &batch, &mut self.new_groups, &mut tables);
@@ -147,9 +147,9 @@ impl History {
         let mut size_record =
             SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
         size_record.revision = revision;
-        if let Some(batches) = &self.batches {
-            let facts = batches.last.facts();
-            size_record.set_facts(facts.next(&batch, &tables, end_reason));
+        if !is_first {
+            self.facts = self.facts.next(&batch, &tables, end_reason);
+            size_record.set_facts(self.facts.clone());
         }
         size_record.set_formats(self.sizes.estimate(&batch, cause.changed()));
         let normalized = batch.clone().normalized();
@@ -160,33 +160,22 @@ impl History {
         };
         size_record.set_delta_position(deltas.position());
         self.deltas = Some(deltas);
-        if let Some(batches) = &self.batches {
-            let heartbeats = revision.saturating_sub(batches.last.revision + 1);
+        if !is_first {
+            let heartbeats = revision.saturating_sub(self.batches.last_revision + 1);
             size_record.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
         }
         let size_value = size_record.encode();
-        let batches = self.batches.get_or_insert_with(|| ImportedBatches {
-            count: 0,
-            bytes: 0,
-            first: size_record.clone(),
-            last: size_record.clone(),
-            leases: LeaseBatch::default(),
-            intervals: BTreeMap::new(),
-        });
         if let Some(left) =
             prolonged_until.and_then(|until| until.time().checked_duration_since(size_record.time))
         {
             let steps = (left + INTERVAL_STEP / 2).millis() / INTERVAL_STEP.millis();
             let rounded = INTERVAL_STEP.times(steps);
-            *batches.intervals.entry(rounded).or_default() += 1;
+            *self.intervals.entry(rounded).or_default() += 1;
         }
-        batches.count += 1;
-        batches.bytes += payload.len() as u64;
-        batches.last = size_record;
-        batches.leases = batch;
+        self.batches.add(&size_record, payload.len() as u64, batch);
         let snapshot = Entry {
-            create_revision: batches.first.revision,
-            version: batches.count,
+            create_revision: self.batches.first_revision,
+            version: self.batches.count,
             ..new_entry(revision, BATCH_KEY.into(), record.into())
         };
         let size_entry = new_entry(revision, size_key(self.time), size_value.into());
@@ -195,8 +184,7 @@ impl History {
     }
 
     fn heartbeat(&self) -> Entry {
-        let batches = self.batches.as_ref();
-        let first = batches.map_or(0, |batches| batches.first.revision);
+        let first = self.batches.first_revision;
         Entry {
             create_revision: first,
             version: self.revision - first + 1,
@@ -206,16 +194,8 @@ impl History {
 
     /// Makes the history readable. Returns `None` if it has no batch.
     pub(crate) fn finish(self) -> Result<Option<ImportedBatches>, StoreError> {
-        self.writer.finish().map(|()| self.batches)
-    }
-}
-
-impl ImportedBatches {
-    /// Estimates the lease interval as the time from the write of a renewal to its new expiration.
-    /// This takes the median of all renewals, so that a few slow writes don't change the result.
-    pub(crate) fn lease_interval(&self) -> Option<Duration> {
-        let counts = self.intervals.iter().map(|(time, count)| (*time, *count));
-        percentile_of_counts(counts, 50).filter(|median| !median.is_zero())
+        self.writer.finish()?;
+        Ok(Some(self.batches).filter(|batches| batches.count > 0))
     }
 }
 

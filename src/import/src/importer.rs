@@ -1,4 +1,4 @@
-//! The [`Importer`]: the interface of an import.
+//! The [`Importer`]: the interface of an import from Apache Ignite 3.
 //!
 //! It passes each input to the module for its kind, and at the end stores the cluster record and
 //! sums up what was imported.
@@ -6,31 +6,22 @@
 use std::io::Read;
 use std::time::Duration;
 
-use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::codec::Decoded;
-use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::ids::{GroupKind, shorten};
-use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
-use leasehold_metadata::catalog::record::ClusterRecord;
-use leasehold_metadata::records::cluster::swap_record;
+use leasehold_metadata::catalog::assumed_ages::DEFAULT_AGE;
 use leasehold_metastorage::store::StoreError;
-use leasehold_scenario::load_scenario;
 use leasehold_stores::sled::SledStore;
-use leasehold_text::numbers::counted;
 use tokio::runtime::Builder;
 
 use crate::error::{ImportError, input_error};
-use crate::history::ImportedBatches;
+use crate::ignite;
 use crate::ignite::configuration::LeaseSettings;
 use crate::ignite::dump::NOT_FLUSHED;
 use crate::ignite::dump_reader::DumpReader;
 use crate::ignite::rest::RestApi;
 use crate::ignite::running::RunningCluster;
-use crate::record::summarize_objects;
+use crate::record::store_record;
 use crate::summary::Summary;
 use crate::writer::Writer;
-use crate::{ignite, list};
 
 /// An import in progress. Discard the store unless [`finish`](Self::finish) has succeeded.
 pub struct Importer<'a> {
@@ -39,11 +30,8 @@ pub struct Importer<'a> {
     /// It stays empty if the input is not a dump.
     dump: DumpReader,
     running: Option<RunningCluster>,
-    /// The cluster record, if the input has settled it. That of Ignite is derived at the end.
-    record: Option<ClusterRecord>,
     /// The highest age of the leases that are made up for a running cluster.
     max_age: Duration,
-    assumed_ages: Option<AssumedAges>,
 }
 
 impl<'a> Importer<'a> {
@@ -57,9 +45,7 @@ impl<'a> Importer<'a> {
             writer: Writer::new(store, on_warning)?,
             dump: DumpReader::new(),
             running: None,
-            record: None,
             max_age: DEFAULT_AGE,
-            assumed_ages: None,
         })
     }
 
@@ -116,25 +102,6 @@ impl<'a> Importer<'a> {
         self.writer.add_single_batch(payload, decoded)
     }
 
-    /// Imports the leases of any system, as a simulated cluster with leasehold's own driver and
-    /// default settings. They must be the only input. `name` is used in messages. `assumed_ages`
-    /// says which starts the caller has made up.
-    ///
-    /// # Errors
-    /// If the store can't be written, or there are too many leases or holders.
-    #[doc(hidden)]
-    pub fn add_list(
-        &mut self,
-        name: String,
-        leases: &LeaseBatch,
-        assumed_ages: Option<AssumedAges>,
-    ) -> Result<(), ImportError> {
-        self.writer.name = name;
-        self.record = Some(list::import(leases, &mut self.writer)?);
-        self.assumed_ages = assumed_ages;
-        Ok(())
-    }
-
     /// Imports a whole dump, as `ldb --hex scan` prints it. It must be the only input.
     ///
     /// # Errors
@@ -155,16 +122,20 @@ impl<'a> Importer<'a> {
     /// # Errors
     /// If there was no batch, the dump is not of the running cluster, or the store can't be
     /// written.
-    pub fn finish(mut self) -> Result<Summary, ImportError> {
+    pub fn finish(self) -> Result<Summary, ImportError> {
         let (mut writer, mut dump, mut running) = (self.writer, self.dump, self.running);
         writer.report_omitted_warnings();
         let has_dump = dump.counts.lines > 0;
+        let mut assumed_ages = None;
         if let Some(cluster) = running.as_mut().filter(|_| !has_dump) {
-            self.assumed_ages = Some(cluster.write_assumed_batch(&mut writer, self.max_age)?);
+            assumed_ages = Some(cluster.write_assumed_batch(&mut writer, self.max_age)?);
             dump.assignments = std::mem::take(&mut cluster.assignments);
         }
         let failed = |why: String| input_error(writer.name.clone(), why);
         let none = format!("the dump has no leases (key placementdriver.leases). {NOT_FLUSHED}");
+        // Only a dump has real write times. The times of single batches were derived from the
+        // default lease interval, so an estimate would just return that default.
+        let estimate = writer.history.lease_interval().filter(|_| has_dump);
         let batches = writer.history.finish()?.ok_or_else(|| failed(none))?;
         let outages = dump.outages.finish(self.store, &dump.assignments)?;
         dump.assignments
@@ -177,29 +148,21 @@ impl<'a> Importer<'a> {
         };
         let running = running.as_ref();
         let configured = running.map_or(dump.settings, |cluster| cluster.settings);
-        // Only a dump has real write times. The times of single batches were derived from the
-        // default lease interval, so an estimate would just return that default.
-        let estimate = batches.lease_interval().filter(|_| has_dump);
         let timings = LeaseSettings {
             lease_interval: configured.lease_interval.or(estimate),
             ..configured
         };
-        let format = &batches.last.format;
-        let mut record = match self.record {
-            Some(record) => record,
-            None => {
-                ignite::record::derive(&batches.leases, &dump.assignments, format, timings, running)
-                    .map_err(|error| failed(error.to_string()))?
-            }
-        };
-        record.assumed_ages = self.assumed_ages;
-        let catalog = Catalog::new(record);
-        swap_record(self.store, None, &catalog)?;
-        let [gaps, misnamed, unusable] =
-            simulation_warnings(self.store, &catalog, batches.last.leases);
-        let (doubts, unknown) = (dump.describe_doubts(), dump.describe_unknown_periods());
-        let warnings = [doubts, stale, gaps, misnamed, unusable, unknown];
-        for warning in warnings.into_iter().flatten() {
+        let (leases, format) = (&batches.leases, &batches.format);
+        let mut record =
+            ignite::record::derive(leases, &dump.assignments, format, timings, running)
+                .map_err(|error| failed(error.to_string()))?;
+        record.assumed_ages = assumed_ages;
+        let (stored, of_simulations) = store_record(self.store, record, batches)?;
+        let warnings = dump.describe_doubts().into_iter().chain(stale);
+        for warning in warnings
+            .chain(of_simulations)
+            .chain(dump.describe_unknown_periods())
+        {
             writer.warnings += 1;
             (writer.on_warning)(&warning);
         }
@@ -211,60 +174,7 @@ impl<'a> Importer<'a> {
             outages: has_dump.then_some(outages),
             warnings: writer.warnings,
             dump: has_dump.then_some(dump.counts),
-            ..summarize_store(batches, &catalog)
+            ..stored
         })
-    }
-}
-
-/// The part of the summary that describes the stored batches and the cluster record.
-fn summarize_store(batches: ImportedBatches, catalog: &Catalog) -> Summary {
-    let record = catalog.record();
-    let objects = summarize_objects(record);
-    let replicas = objects.first().map(|object| object.replicas);
-    Summary {
-        batches: batches.count,
-        batch_bytes: batches.bytes,
-        first_revision: batches.first.revision,
-        last_revision: batches.last.revision,
-        first_time: batches.first.time,
-        last_time: batches.last.time,
-        format: batches.last.format,
-        leases: batches.last.leases,
-        tables: catalog.tables().count(GroupKind::Table),
-        zones: catalog.tables().count(GroupKind::Zone),
-        nodes: catalog.members().names(),
-        voters: record.ignite.voters.clone(),
-        has_assumed_holders: record.ignite.has_assumed_holders,
-        assumed_starts: record.assumed_ages,
-        replicas: replicas.filter(|first| objects.iter().all(|object| object.replicas == *first)),
-        objects,
-        ..Summary::default()
-    }
-}
-
-/// The ways in which a simulation can't continue from the imported cluster as it is. `leases` is
-/// the number of leases in the last batch.
-fn simulation_warnings(store: &SledStore, catalog: &Catalog, leases: u64) -> [Option<String>; 3] {
-    let partitions = catalog.tables().group_count();
-    let gaps = (partitions > leases).then(|| {
-        let missing = counted(partitions - leases, "partition");
-        format!("the last batch has gaps of {missing}: simulations give them leases")
-    });
-    let unusable = check_simulation(store)
-        .err()
-        .map(|why| format!("the history can be read, but not simulated: {why}"));
-    let nodes = catalog.record().members.names();
-    let misnamed = nodes.iter().find(|name| !is_name(name)).map(|name| {
-        let name = shorten(name);
-        format!("the node `{name}` can't connect in a simulation: {NAME_RULES}")
-    });
-    [gaps, misnamed, unusable]
-}
-
-/// Fails if `run`, `check` and `plan` can't continue from the imported cluster.
-fn check_simulation(store: &SledStore) -> Result<(), String> {
-    match load_scenario(store).map_err(|error| error.to_string())? {
-        Some((scenario, _)) => scenario.validate().map_err(|error| error.to_string()),
-        None => Err("the last batch has no leases".to_owned()),
     }
 }

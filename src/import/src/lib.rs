@@ -5,12 +5,12 @@
 //! can continue from it. The leases come from a list, or from Apache Ignite 3: from a dump of its
 //! metastorage, from single batches, or made up for the running cluster that a [`RestApi`] shows.
 //!
-//! Begin at [`Importer`], which passes each input to the module for its kind:
+//! Begin at [`ListImporter`] or [`Importer`]:
 //!
-//! * `list.rs` imports a list of the leases of any system, which the crate `input` has read;
-//! * `ignite/` reads a dump or the REST API, and finds the outages in a dump;
-//! * `writer.rs` takes the batches and the warnings of both, and `history.rs` stores each batch
-//!   with its revision, its time and its size record;
+//! * `list.rs` imports the leases of any system, which the crate `input` has read, and
+//!   `list_writer.rs` stores their batches;
+//! * `ignite/` reads a dump or the REST API, and finds the outages in a dump. `writer.rs` takes
+//!   their batches and warnings, and `history.rs` stores each batch at its original revision;
 //! * `record.rs` derives the nodes and tables of the cluster record.
 
 #![forbid(unsafe_code)]
@@ -21,6 +21,7 @@ mod history;
 mod ignite;
 mod importer;
 mod list;
+mod list_writer;
 mod record;
 mod summary;
 mod writer;
@@ -30,5 +31,6 @@ pub use crate::ignite::configuration::LeaseSettings;
 pub use crate::ignite::dump::{DETECTION_BYTES, NOT_FLUSHED, is_dump};
 pub use crate::ignite::rest::RestApi;
 pub use crate::importer::Importer;
-pub use crate::summary::{DumpCounts, ObjectSummary, Summary};
+pub use crate::list::ListImporter;
+pub use crate::summary::{ChangeCounts, DumpCounts, ObjectSummary, Summary};
 pub use crate::writer::MAX_BATCH_BYTES;

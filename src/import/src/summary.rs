@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::{ClusterTime, as_millis};
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metastorage::store::Revision;
 use serde::Serialize;
 
@@ -69,6 +71,63 @@ pub struct Summary {
     pub warnings: u64,
     /// How many lines of each kind the dump had. `None` without a dump.
     pub dump: Option<DumpCounts>,
+}
+
+/// How many leases a listing has changed, compared with the one before it.
+#[derive(Clone, Debug, Default, Serialize)]
+#[doc(hidden)]
+pub struct ChangeCounts {
+    /// The name of the listing.
+    pub file: String,
+    /// The time of the listing in the stored history.
+    #[serde(with = "as_millis")]
+    pub time: ClusterTime,
+    /// The partitions that have another holder.
+    pub moved: u64,
+    /// The partitions that are new, or had no holder.
+    pub added: u64,
+    /// The partitions that are gone, or have no holder.
+    pub removed: u64,
+}
+
+impl ChangeCounts {
+    /// The sum of all kinds of changes.
+    pub const fn changed(&self) -> u64 {
+        self.moved + self.added + self.removed
+    }
+}
+
+/// Sums up the batches that an import has stored so far.
+#[derive(Default)]
+pub(crate) struct ImportedBatches {
+    pub count: u64,
+    /// The size of all batches, without the header that leasehold adds to each.
+    pub bytes: u64,
+    pub first_revision: Revision,
+    pub last_revision: Revision,
+    pub first_time: ClusterTime,
+    pub last_time: ClusterTime,
+    /// The format of the last whole batch.
+    pub format: String,
+    /// The leases of the last batch.
+    pub leases: LeaseBatch,
+}
+
+impl ImportedBatches {
+    pub(crate) fn add(&mut self, size_record: &SizeRecord, bytes: u64, leases: LeaseBatch) {
+        if self.count == 0 {
+            self.first_revision = size_record.revision;
+            self.first_time = size_record.time;
+        }
+        self.count += 1;
+        self.bytes += bytes;
+        self.last_revision = size_record.revision;
+        self.last_time = size_record.time;
+        if !size_record.is_delta() {
+            self.format.clone_from(&size_record.format);
+        }
+        self.leases = leases;
+    }
 }
 
 /// Counts of the lines of a dump.

@@ -1,5 +1,5 @@
-//! The [`Writer`], to which every kind of input gives its batches and its warnings. It knows the
-//! current place in the input, so that each message can name that place.
+//! The [`Writer`], to which every kind of input from Ignite gives its batches and its warnings. It
+//! knows the current place in the input, so that each message can name that place.
 
 use std::fmt::Display;
 
@@ -136,7 +136,7 @@ impl<'a> Writer<'a> {
 /// Guesses when a single batch was written, because its file has no time. The guess is one default
 /// lease interval before the median expiration of the accepted leases, but not before the latest
 /// start. `None` without leases.
-fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
+pub(crate) fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
     let accepted = batch.rows().iter().filter(|row| row.is_accepted());
     let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).time());
     let mut expirations: Vec<_> = expirations.collect();

@@ -29,19 +29,11 @@ pub struct LineCounts {
     /// All lines with a key.
     pub keys: u64,
     weighted: u64,
-    /// Lines without a weight that end with a comma or a semicolon and a number.
-    like_csv: u64,
 }
 
 impl LineCounts {
     /// A warning if the file is valid, but may have been meant in another way.
     pub fn warning(&self) -> Option<String> {
-        if self.keys > 0 && self.like_csv == self.keys {
-            return Some(
-                "each line counts as one key: if its last number is a weight, put a tab before it"
-                    .to_owned(),
-            );
-        }
         let unweighted = self.keys - self.weighted;
         (self.weighted > 0 && unweighted > 0).then(|| {
             format!(
@@ -57,7 +49,8 @@ impl LineCounts {
 /// around keys and weights.
 ///
 /// # Errors
-/// If the input can't be read, a line is invalid, or `add` fails.
+/// If the input can't be read, a line is invalid, or `add` fails. Also if half of the lines are
+/// like `a,100`, because that can be a key or a key with its weight.
 pub fn read(
     input: &mut dyn Read,
     add: &mut dyn FnMut(&str, u64) -> Result<(), String>,
@@ -66,6 +59,8 @@ pub fn read(
     let mut lines = LineReader::new(&mut input);
     let mut counts = LineCounts::default();
     let mut fields = Fields::default();
+    let mut like_csv = 0;
+    let mut first_like_csv = None;
     for line in 1.. {
         let failed = |reason| KeyListError { line, reason };
         let text = match lines.next_line() {
@@ -82,12 +77,24 @@ pub fn read(
         counts.keys += 1;
         if weight.is_some() {
             counts.weighted += 1;
-        } else if counts.like_csv + 1 == counts.keys && ends_like_csv(key) {
-            counts.like_csv += 1;
+        } else if ends_like_csv(key) {
+            like_csv += 1;
+            first_like_csv.get_or_insert_with(|| failed(describe_ambiguous(key)));
         }
         add(key, weight.unwrap_or(1)).map_err(failed)?;
     }
-    Ok(counts)
+    match first_like_csv {
+        Some(error) if 2 * like_csv >= counts.keys => Err(error),
+        _ => Ok(counts),
+    }
+}
+
+fn describe_ambiguous(line: &str) -> String {
+    format!(
+        "`{}` can be a key, or a key and its weight. If the number is a weight, put a tab before \
+         it. If it is part of the key, end each line with a tab and 1",
+        shorten(line)
+    )
 }
 
 /// Splits a line into key and weight.
@@ -122,9 +129,12 @@ fn parse_line<'a>(line: &'a str, fields: &'a mut Fields) -> Result<(&'a str, Opt
     }
 }
 
+/// Whether a line ends with a comma or a semicolon and a number, which can be in quotes.
 fn ends_like_csv(line: &str) -> bool {
-    line.rsplit_once([',', ';'])
-        .is_some_and(|(_, last)| whole_number::parse(last.trim_ascii()).is_some())
+    let rest =
+        line.trim_end_matches(|c| matches!(c, '0'..='9' | '.' | 'E' | 'e' | '+' | '"' | ' '));
+    let last = line[rest.len()..].trim_matches(['"', ' ']);
+    rest.ends_with([',', ';']) && whole_number::parse(last).is_some()
 }
 
 #[cfg(test)]
@@ -160,9 +170,11 @@ mod tests {
     #[test]
     fn doubts_and_errors_are_reported() {
         for (text, expected) in [
-            (&b"a,3\nb;4\n"[..], "each line counts as one key"),
+            (&b"a,3\nb;4\n"[..], "line 1: `a,3` can be a key, or"),
+            (b"key,weight\n\"a\", \"3\"", "line 2: `\"a\", \"3\"` can be"),
+            (b"a,3\t1\n", "a,3=1"),
             (b"Title\na\t3\n", "no weight in 1 of 2 lines"),
-            (b"a,3\nb\n", "b=1"),
+            (b"a,3\nb\nc,d", "c,d=1"),
             (b"\"a \"\"b\"\"\"\t\"3\"\n", "a \"b\"=3"),
             (b"a\r\n\rZo\xeb\n", "line 3: the text is not UTF-8"),
             (b"a\0\n\0", "line 1: a zero byte"),

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use csv_core::{ReadRecordResult, ReaderBuilder};
+use memchr::{memchr, memchr_iter};
 
 /// The header must be among this many lines.
 pub const MAX_TITLE_LINES: usize = 100;
@@ -15,12 +16,15 @@ pub(crate) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The way in which a line is divided into fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Layout {
-    /// A CSV, or a table that an SQL shell has drawn with `|`.
+    /// A CSV, whose fields can be in quotes.
     Delimited {
         /// The character between the fields.
         delimiter: u8,
-        /// Where the header has its delimiters, in characters.
-        positions: Vec<usize>,
+    },
+    /// A table that an SQL shell has drawn with `|`. It pads its values, and does not quote them.
+    Drawn {
+        /// The width of each field of the header that a `|` follows, in characters.
+        widths: Vec<usize>,
     },
     /// Each value stands below the name of its column.
     Aligned {
@@ -31,7 +35,7 @@ pub enum Layout {
     },
     /// There is no header, and each value follows a label, as in `Partition: 0`.
     Labelled {
-        /// The labels of the first row.
+        /// The labels whose values are read.
         labels: Vec<String>,
     },
 }
@@ -43,14 +47,16 @@ impl Layout {
             .map(|(label, _)| label.to_owned())
             .collect();
         let labelled = (!labels.is_empty()).then_some(Self::Labelled { labels });
-        let delimited = DELIMITERS.into_iter().filter_map(|delimiter| {
-            let chars = header.chars().enumerate();
-            let delimiters = chars.filter(|(_, c)| *c == char::from(delimiter));
-            let positions: Vec<_> = delimiters.map(|(position, _)| position).collect();
-            (!positions.is_empty()).then_some(Self::Delimited {
-                delimiter,
-                positions,
-            })
+        let delimiters = DELIMITERS.into_iter();
+        let delimiters = delimiters.filter(|delimiter| header.as_bytes().contains(delimiter));
+        let delimited = delimiters.map(|delimiter| {
+            let is_drawn = header.contains(" | ") || header.starts_with('|');
+            if delimiter != b'|' || !is_drawn || header.contains('"') {
+                return Self::Delimited { delimiter };
+            }
+            let mut widths: Vec<_> = header.split('|').map(|name| name.chars().count()).collect();
+            widths.pop();
+            Self::Drawn { widths }
         });
         // The words of a sentence, or of a row with a delimiter, can be names by chance.
         let has_delimiter = header.bytes().any(|byte| DELIMITERS.contains(&byte));
@@ -64,8 +70,16 @@ impl Layout {
     /// The delimiter, if the layout has one.
     pub fn delimiters(&self) -> &[u8] {
         match self {
-            Self::Delimited { delimiter, .. } => std::slice::from_ref(delimiter),
-            Self::Aligned { .. } | Self::Labelled { .. } => &[],
+            Self::Drawn { .. } => b"|",
+            _ => self.quoting_delimiters(),
+        }
+    }
+
+    /// The delimiter, if a quote after it begins a quoted field.
+    pub(crate) fn quoting_delimiters(&self) -> &[u8] {
+        match self {
+            Self::Delimited { delimiter } => std::slice::from_ref(delimiter),
+            Self::Drawn { .. } | Self::Aligned { .. } | Self::Labelled { .. } => &[],
         }
     }
 }
@@ -135,14 +149,13 @@ impl Fields {
         self.text.clear();
         self.ranges.clear();
         match layout {
-            Layout::Delimited {
-                delimiter,
-                positions,
-            } => {
-                self.cut_delimited(line, *delimiter)?;
-                // An SQL shell does not quote a value that contains a `|`.
-                if *delimiter == b'|' && self.len() > positions.len() + 1 {
-                    self.cut_at_bars(line, positions);
+            Layout::Delimited { delimiter } => self.cut_delimited(line, *delimiter)?,
+            Layout::Drawn { widths } => {
+                self.split(line, b'|');
+                if self.len() > widths.len() + 1
+                    && let Some(ranges) = cut_at_widths(line, widths)
+                {
+                    self.ranges = ranges;
                 }
             }
             Layout::Aligned { names, is_padded } => self.cut_aligned(line, names, *is_padded)?,
@@ -155,6 +168,10 @@ impl Fields {
     pub(crate) fn cut_delimited(&mut self, line: &str, delimiter: u8) -> Result<(), CutError> {
         self.text.clear();
         self.ranges.clear();
+        if memchr(b'"', line.as_bytes()).is_none() {
+            self.split(line, delimiter);
+            return Ok(());
+        }
         let index = DELIMITERS.iter().position(|known| *known == delimiter);
         let parser = &mut self.parsers[index.unwrap_or_default()];
         if self.unquoted.len() <= line.len() {
@@ -189,20 +206,13 @@ impl Fields {
         Ok(())
     }
 
-    /// Does nothing unless the line has a `|` at each of the `positions`.
-    fn cut_at_bars(&mut self, line: &str, positions: &[usize]) {
-        let mut ranges = Vec::new();
+    /// Cuts a line at each `delimiter`.
+    fn split(&mut self, line: &str, delimiter: u8) {
+        self.text.push_str(line);
         let mut start = 0;
-        for (position, (offset, c)) in line.char_indices().enumerate() {
-            if c == '|' && positions.get(ranges.len()) == Some(&position) {
-                ranges.push(start..offset);
-                start = offset + 1;
-            }
-        }
-        if ranges.len() == positions.len() {
-            ranges.push(start..line.len());
-            self.ranges = ranges;
-            line.clone_into(&mut self.text);
+        for end in memchr_iter(delimiter, line.as_bytes()).chain([line.len()]) {
+            self.ranges.push(start..end);
+            start = end + 1;
         }
     }
 
@@ -213,23 +223,21 @@ impl Fields {
         is_header_padded: bool,
     ) -> Result<(), CutError> {
         self.text.push_str(line);
+        self.ranges.resize(names.len(), 0..0);
+        let is_aligned = align(line, names, &mut self.ranges).is_some();
+        // A row without padding has no empty value, and only luck would align a sentence so.
+        let is_line_padded = is_padded(line);
+        if is_aligned && (is_line_padded || self.ranges.iter().all(|value| !value.is_empty())) {
+            return Ok(());
+        }
+        self.ranges.clear();
         self.ranges.extend(words(line).map(|word| word.bytes));
-        let has_all_values = self.len() == names.len();
-        // Without padding, a row can't have an empty value, and only luck would align a sentence.
-        if !is_padded(line) {
-            return match (has_all_values, is_header_padded) {
-                (true, false) => Ok(()),
-                (true, true) if align(line, names).as_ref() == Some(&self.ranges) => Ok(()),
-                (false, true) => Err(CutError::Sentence),
-                _ => Err(CutError::Misaligned),
-            };
+        let is_like_sentence = is_header_padded && !is_line_padded;
+        match (self.len() == names.len(), is_like_sentence) {
+            (true, false) => Ok(()),
+            (false, true) => Err(CutError::Sentence),
+            _ => Err(CutError::Misaligned),
         }
-        match align(line, names) {
-            Some(ranges) => self.ranges = ranges,
-            None if has_all_values => {}
-            None => return Err(CutError::Misaligned),
-        }
-        Ok(())
     }
 
     fn cut_labelled(&mut self, line: &str, labels: &[String]) {
@@ -238,6 +246,9 @@ impl Fields {
             if let Some(index) = labels.iter().position(|known| is_same_name(known, label)) {
                 self.ranges[index] = self.text.len()..self.text.len() + value.len();
                 self.text.push_str(value);
+            }
+            if self.ranges.iter().all(|value| !value.is_empty()) {
+                break;
             }
         }
     }
@@ -252,11 +263,39 @@ pub fn is_same_name(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().map(normal).eq(b.bytes().map(normal))
 }
 
-/// Assigns the words of a line to the columns, and returns the bytes of each value. `None` unless
+/// The fields of a drawn row that has a `|` within a value. `None` unless the row has another `|`
+/// at the end of each of the `widths`.
+///
+/// A shell pads a value to its width on the screen, where a character outside of ASCII takes up to
+/// two columns. After such a character, only a `|` that follows a space can end the field.
+fn cut_at_widths(line: &str, widths: &[usize]) -> Option<Vec<Range<usize>>> {
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    for width in widths {
+        let (mut least, mut most) = (0, 0);
+        let rest = &line[start..];
+        let (length, _) = rest.char_indices().find(|&(offset, c)| {
+            let has_width = (least..=most).contains(width);
+            let is_end = c == '|' && has_width && (least == most || rest[..offset].ends_with(' '));
+            if c.is_ascii() {
+                least += 1;
+                most += 1;
+            } else {
+                most += 2;
+            }
+            is_end
+        })?;
+        ranges.push(start..start + length);
+        start += length + 1;
+    }
+    ranges.push(start..line.len());
+    Some(ranges)
+}
+
+/// Assigns the words of a line to the columns, and sets the bytes of their `values`. `None` unless
 /// each value starts or ends where the name of its column does, stays clear of other names, and
 /// has no padding within it.
-fn align(line: &str, names: &[Range<usize>]) -> Option<Vec<Range<usize>>> {
-    let mut values = vec![0..0; names.len()];
+fn align(line: &str, names: &[Range<usize>], values: &mut [Range<usize>]) -> Option<()> {
     let mut column = 0;
     for word in words(line) {
         while names
@@ -278,7 +317,7 @@ fn align(line: &str, names: &[Range<usize>]) -> Option<Vec<Range<usize>>> {
             return None;
         }
     }
-    Some(values)
+    Some(())
 }
 
 fn is_padded(line: &str) -> bool {
@@ -292,15 +331,24 @@ struct Word {
 }
 
 fn words(line: &str) -> impl Iterator<Item = Word> {
+    let is_space = |byte: &u8| matches!(byte, b' ' | b'\t');
+    let (bytes, is_ascii) = (line.as_bytes(), line.is_ascii());
     let (mut position, mut offset) = (0, 0);
-    line.split([' ', '\t']).filter_map(move |text| {
-        let word = Word {
-            chars: position..position + text.chars().count(),
-            bytes: offset..offset + text.len(),
+    std::iter::from_fn(move || {
+        let spaces = bytes[offset..].iter().position(|byte| !is_space(byte))?;
+        let start = offset + spaces;
+        let length = bytes[start..].iter().position(is_space);
+        offset = length.map_or(bytes.len(), |length| start + length);
+        let chars = if is_ascii {
+            offset - start
+        } else {
+            line[start..offset].chars().count()
         };
-        position = word.chars.end + 1;
-        offset = word.bytes.end + 1;
-        (!text.is_empty()).then_some(word)
+        position += spaces + chars;
+        Some(Word {
+            chars: position - chars..position,
+            bytes: start..offset,
+        })
     })
 }
 
@@ -308,7 +356,11 @@ fn words(line: &str) -> impl Iterator<Item = Word> {
 fn labelled_values(line: &str) -> impl Iterator<Item = (&str, &str)> {
     let mut words = line.split_ascii_whitespace().peekable();
     std::iter::from_fn(move || {
-        let (label, value) = words.find_map(|word| word.split_once(':'))?;
+        let (label, value) = words.find_map(|word| {
+            // For a short word, this is twice as fast as `split_once`.
+            let colon = word.bytes().position(|byte| byte == b':')?;
+            Some((&word[..colon], &word[colon + 1..]))
+        })?;
         if !value.is_empty() {
             return Some((label, value));
         }

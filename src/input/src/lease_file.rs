@@ -12,7 +12,7 @@ use serde_json::Deserializer;
 use thiserror::Error;
 
 use crate::json_lines::{self, JsonLinesError};
-use crate::listing::{ColumnNames, Listing, ListingError};
+use crate::listing::{Listing, ListingError, ReadOptions};
 
 /// The largest file, bytes. It is enough for 4,000,000 leases in the largest format.
 pub const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -52,7 +52,7 @@ pub enum LeaseFile {
     /// The output of `leasehold decode`.
     Json(LeaseBatch),
     /// The leases of another system.
-    Listing(Listing),
+    Listing(Box<Listing>),
 }
 
 /// Why a file has no leases that can be read.
@@ -72,6 +72,9 @@ pub enum LeaseFileError {
          print a table instead, or convert it to a CSV of table,partition,holder"
     )]
     ForeignJson(String),
+    /// The file is a stored batch or JSON, where only a listing will do.
+    #[error("it is no listing or CSV, and only those can be parts of a history")]
+    NoListing,
     /// The JSON is invalid.
     #[error(transparent)]
     Json(#[from] JsonLinesError),
@@ -88,11 +91,11 @@ impl LeaseFile {
     pub const OTHER_FORMS: &str =
         "If this is no stored batch, save the leases as a CSV or a table in UTF-8";
 
-    /// Reads a file of any form. `columns` applies only to a listing. A binary file may have at
+    /// Reads a file of any form. The `options` apply only to a listing. A binary file may have at
     /// most `max_binary_bytes`, and a text [`MAX_FILE_BYTES`].
     pub fn read(
         input: &mut dyn Read,
-        columns: &ColumnNames,
+        options: &ReadOptions,
         max_binary_bytes: u64,
     ) -> Result<Self, LeaseFileError> {
         let start = read_all(input.take(START_BYTES))?;
@@ -119,7 +122,18 @@ impl LeaseFile {
             return Err(LeaseFileError::Empty);
         }
         let mut lines = BufReader::with_capacity(BUFFER_BYTES, whole);
-        Ok(Self::Listing(Listing::read(&mut lines, columns)?))
+        Ok(Self::Listing(Listing::read(&mut lines, options)?.into()))
+    }
+
+    /// Reads a file that must be a listing.
+    pub fn read_listing(
+        input: &mut dyn Read,
+        options: &ReadOptions,
+    ) -> Result<Box<Listing>, LeaseFileError> {
+        match Self::read(input, options, MAX_FILE_BYTES)? {
+            Self::Listing(listing) => Ok(listing),
+            Self::Binary(_) | Self::Json(_) => Err(LeaseFileError::NoListing),
+        }
     }
 }
 

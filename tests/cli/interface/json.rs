@@ -90,6 +90,11 @@ fn json_about_stored_data_is_kept() {
     outputs.add("import --json", "dump.txt --data from-dump");
     outputs.write_file("leases.csv", LISTING);
     outputs.add("import --json", "leases.csv --data from-listing");
+    outputs.write_file("later.csv", "table,partition,holder\nnew,0,a");
+    outputs.add(
+        "import --json",
+        "leases.csv later.csv --every 5s --data from-two",
+    );
     let ignite = serve_recorded("three");
     outputs.add("import --json --ignite", &format!("{ignite} --data rest"));
     outputs.names.assert_keeps_snapshot("json-stored.txt");

@@ -10,7 +10,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_input::json_lines;
 use leasehold_input::lease_file::LeaseFile;
-use leasehold_input::listing::{ColumnNames, Listing};
+use leasehold_input::listing::{ColumnNames, Listing, ReadOptions};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_text::duration::short_duration;
 
@@ -18,9 +18,12 @@ use crate::args::input_file::refuse_delta_or_backup;
 use crate::args::usage::describe_source;
 use crate::output::{CommandError, Context, counted, warn};
 
+/// The length of the unit `y` of a duration: 365.25 days.
+const SECONDS_PER_YEAR: u64 = 31_557_600;
+
 /// The highest `--age`, 50 years. The timestamps of leases count from 1970, so a lease can't be
 /// much older.
-const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
+const MAX_AGE: Duration = Duration::from_secs(50 * SECONDS_PER_YEAR);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ColumnArgs {
@@ -32,15 +35,23 @@ pub(crate) struct ColumnArgs {
 }
 
 impl ColumnArgs {
+    pub(crate) fn options(&self, is_lenient: bool) -> ReadOptions {
+        ReadOptions {
+            columns: self.columns.clone().unwrap_or_default(),
+            is_lenient,
+        }
+    }
+
     /// Reads the file `name` from `input`. If it is binary, it may have `max_binary_bytes`.
     pub(crate) fn read(
         &self,
         name: &str,
         input: &mut dyn Read,
         max_binary_bytes: u64,
+        is_lenient: bool,
     ) -> Result<LeaseFile, CommandError> {
-        let columns = self.columns.clone().unwrap_or_default();
-        let file = LeaseFile::read(input, &columns, max_binary_bytes).context(name)?;
+        let options = self.options(is_lenient);
+        let file = LeaseFile::read(input, &options, max_binary_bytes).context(name)?;
         if let LeaseFile::Binary(bytes) = &file {
             refuse_delta_or_backup(name, bytes)?;
         }
@@ -108,16 +119,20 @@ pub(crate) fn batch_of_listing(
     }
     let mut batch = listing.to_batch(max_age).context(name)?;
     let mut notes = listing.summary().notes();
-    if let Some(ages) = listing.assumed_ages(max_age) {
-        notes.push(format!(
-            "The file has no `start` for {}, so the ages are assumed to be random, up to {} (--age).",
-            counted(ages.leases, "lease"),
-            short_duration(max_age)
-        ));
-    }
+    let ages = listing.assumed_ages(max_age);
+    notes.extend(ages.map(|ages| ages_note("The file", ages)));
     if count_gaps(&batch) > 0 {
         batch = with_consecutive_partitions(&batch);
         notes.push("The partitions of each table are numbered from 0, without gaps.".to_owned());
     }
     Ok((batch, notes))
+}
+
+/// A sentence on the `ages` that were made up for the leases of a `file`.
+pub(crate) fn ages_note(file: &str, ages: AssumedAges) -> String {
+    format!(
+        "{file} has no `start` for {}, so the ages are assumed to be random, up to {} (--age).",
+        counted(ages.leases, "lease"),
+        short_duration(ages.max_age)
+    )
 }

@@ -10,7 +10,7 @@ use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_metadata::records::capacity::check_name_bytes;
 
 use crate::args::files::NamedFiles;
-use crate::args::input_file::{Input, Payload};
+use crate::args::input_file::{Input, Payload, check_doubt};
 use crate::args::lease_file::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::args::name_parser;
 use crate::output::{CommandError, Context, file, print_message, print_with, wrapped_text};
@@ -46,6 +46,10 @@ pub(crate) struct Encode {
     /// Write the batch as leasehold stores it, after a header with its format, length and checksum
     #[arg(long)]
     record: bool,
+    /// Also accept a listing that lacks rows, or a batch of Ignite that lacks its distribution
+    /// zones or leaves a holder open. The leases can then be wrong
+    #[arg(long)]
+    lenient: bool,
 }
 
 impl Encode {
@@ -59,7 +63,7 @@ impl Encode {
             file::check(&self.output, self.force, &files.except(&["output"]))?;
         }
         let input = Input::new(self.file);
-        let batch = read_leases(&input, &self.columns, &self.age)?;
+        let batch = read_leases(&input, &self.columns, &self.age, self.lenient)?;
         let mut bytes = codec::encode(self.format, &batch).context(input.name())?;
         if self.record {
             let format = self.format.variant_for(&batch);
@@ -77,9 +81,15 @@ fn read_leases(
     input: &Input,
     columns: &ColumnArgs,
     age: &AgeArgs,
+    is_lenient: bool,
 ) -> Result<LeaseBatch, CommandError> {
     let name = input.name();
-    let file = columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)?;
+    let file = columns.read(
+        &name,
+        &mut input.open_limited()?,
+        MAX_FILE_BYTES,
+        is_lenient,
+    )?;
     age.warn_if_unused(match &file {
         LeaseFile::Listing(listing) => listing.assumed_ages(age.max_age()),
         _ => None,
@@ -90,12 +100,7 @@ fn read_leases(
             let decoded = decoded.map_err(|error| {
                 CommandError::Failed(format!("{}. {}", error.message(), LeaseFile::OTHER_FORMS))
             })?;
-            if let Some(doubt) = decoded.doubt {
-                let why = format!(
-                    "{doubt}. To accept leases that can be wrong, pipe them through `leasehold decode --lenient`"
-                );
-                return Err(CommandError::with_context(name, why));
-            }
+            check_doubt(&name, decoded.doubt.as_ref(), is_lenient)?;
             check_name_bytes(&decoded.batch).context(name)?;
             Ok(decoded.batch)
         }

@@ -121,6 +121,7 @@ impl ViewUpdater {
         updater.status.show_settings(cluster.process_settings());
         view.update_status(|status| {
             status.assumed_starts = cluster.catalog().record().assumed_ages;
+            status.listings = cluster.catalog().record().listings;
         });
         if let Some((state, update)) = stored {
             updater.batches.on_recovered(cluster, state, update);

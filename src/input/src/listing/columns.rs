@@ -38,7 +38,7 @@ impl Column {
     /// `leader_id` is no holder, because TiDB uses it for a replica and not for its node.
     const fn known_names(self) -> &'static [&'static str] {
         match self {
-            Self::Table => &["table", "table_name", "index", "namespace", "topic"],
+            Self::Table => &["table", "table_name", "topic", "index", "namespace"],
             Self::Partition => &["partition", "range_id", "region_id", "shard", "name"],
             Self::Holder => &[
                 "holder",
@@ -119,7 +119,7 @@ impl ColumnNames {
 
     /// The names by which a column is found. A name that the user has chosen for one column is not
     /// used for another.
-    fn candidates(&self, column: Column) -> impl Iterator<Item = &str> {
+    pub(super) fn candidates(&self, column: Column) -> impl Iterator<Item = &str> {
         let chosen = self.chosen(column);
         let is_free = |name: &&str| {
             let mut taken = self.0.iter().flatten();
@@ -128,13 +128,6 @@ impl ColumnNames {
         let known = column.known_names().iter().copied();
         let known = known.filter(move |name| chosen.is_none() && is_free(name));
         known.chain(chosen.filter(|name| !name.is_empty()))
-    }
-
-    /// The first word of each name that a column can have.
-    pub(super) fn first_words(&self, column: Column) -> Vec<&str> {
-        self.candidates(column)
-            .filter_map(|name| words(name).next())
-            .collect()
     }
 
     /// Whether a field of a header has the name of any column.

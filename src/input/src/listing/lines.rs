@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::BufRead;
 
-use memchr::memchr_iter;
+use memchr::{memchr, memchr_iter};
 
 use crate::layout::DELIMITERS;
 use crate::line_reader::{LineError, LineReader, MAX_LINE_BYTES};
@@ -33,13 +33,31 @@ impl Line {
         self.text.bytes().all(|byte| b"-=+|:,; \t".contains(&byte))
     }
 
-    /// The number in a line such as `(6 rows)` or `1 row in set`.
+    /// Whether the line stands for rows that a tool has omitted, as a row of dots does.
+    pub(super) fn is_ellipsis(&self) -> bool {
+        self.text.chars().all(|c| ".…·⋮|,; \t".contains(c))
+            || self.text.starts_with("only showing top ")
+    }
+
+    /// Whether the line starts with `#`, or with a prompt such as `mysql>` or `[me ~]$`.
+    pub(super) fn is_comment_or_command(&self) -> bool {
+        let mut first_words = self.text.split(' ').take(2);
+        self.text.starts_with('#') || first_words.any(|word| word.ends_with(['$', '#', '%', '>']))
+    }
+
+    /// The number in a line such as `(6 rows)`, `1 row in set` or `| 1,200 rows (40 shown) |`.
     pub(super) fn row_count(&self) -> Option<u64> {
-        let text = self.text.trim_start_matches(['(', ' ']);
-        let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+        let text = self.text.trim_start_matches(['(', '[', '|', ' ']);
+        let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == ',');
         let noun = rest.strip_prefix(' ')?.split([' ', ')']).next()?;
         let number = text.strip_suffix(rest)?;
-        matches!(noun, "row" | "rows").then(|| number.parse().ok())?
+        matches!(noun, "row" | "rows").then(|| number.replace(',', "").parse().ok())?
+    }
+
+    /// The number in a line such as `Topic: orders PartitionCount: 6`.
+    pub(super) fn partition_count(&self) -> Option<u64> {
+        let (_, rest) = self.text.split_once("PartitionCount:")?;
+        rest.split_ascii_whitespace().next()?.parse().ok()
     }
 
     /// Whether the line begins a record of an SQL shell that prints one value on each line.
@@ -135,13 +153,29 @@ impl<'a> Lines<'a> {
             LineError::TooLong => line.error(format!("{error}: write one lease on each line")),
             LineError::Io(error) => error.into(),
         })?;
-        if bytes.contains(&0) {
+        if memchr(0, bytes).is_some() {
             return Err(line.error("a zero byte: the file is damaged, so export it again"));
         }
-        let text = String::from_utf8_lossy(bytes);
         line.text.clear();
-        // Each of several files that were joined can have a byte order mark.
-        line.text.push_str(text.trim_start_matches('\u{feff}'));
+        match str::from_utf8(bytes) {
+            Ok(text) if text.is_ascii() => line.text.push_str(text),
+            _ => {
+                // Each of several files that were joined can have a byte order mark.
+                let text = String::from_utf8_lossy(bytes);
+                let chars = text.trim_start_matches('\u{feff}').chars();
+                line.text.extend(chars.map(drawing_to_ascii));
+            }
+        }
         Ok(true)
+    }
+}
+
+/// Replaces a character with which a table is drawn or padded by the one that ASCII has for it.
+const fn drawing_to_ascii(c: char) -> char {
+    match c {
+        '\u{a0}' => ' ',
+        '│' | '┃' | '┆' | '║' => '|',
+        '\u{2500}'..='\u{257f}' => '-',
+        _ => c,
     }
 }

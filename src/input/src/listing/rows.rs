@@ -1,11 +1,5 @@
 //! Collects the rows that are leases, and gives numbers to their tables and partitions.
 
-use std::borrow::Cow;
-use std::collections::HashMap;
-
-use foldhash::fast::RandomState;
-use indexmap::IndexSet;
-use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{GroupId, GroupKind, shorten};
 use leasehold_text::numbers::count;
 use unicode_normalization::UnicodeNormalization;
@@ -13,79 +7,162 @@ use unicode_normalization::UnicodeNormalization;
 use crate::json_lines::MAX_LEASES;
 use crate::listing::columns::Column;
 use crate::listing::error::ListingError;
-use crate::listing::lines::UNCLOSED_QUOTE;
-use crate::listing::row::{Partition, Row, is_null};
+use crate::listing::names::Names;
+use crate::listing::row::{Key, Partition, Row, Values, is_null, starts_with_digit};
 use crate::listing::times::TimeReader;
 
-/// The fields of a lease, as the listing has them.
-pub(super) struct Values<'a> {
-    pub table: &'a str,
-    pub partition: &'a str,
-    pub holder: &'a str,
-    pub start: &'a str,
-    pub expiration: &'a str,
-}
-
-#[derive(Default)]
-pub(super) struct Rows {
-    pub rows: Vec<Row>,
+/// The names to which some [`Key`]s refer.
+#[derive(Debug, Default)]
+pub(super) struct Keys {
     pub tables: Names,
     partitions: Names,
+}
+
+impl Keys {
+    fn add(&mut self, values: Values<'_>) -> Result<Key, String> {
+        let text = &values[Column::Partition];
+        let partition = match parse_partition(text) {
+            Some(number) => Partition::Number(number),
+            // A lease of Kubernetes can be called `none` or `null`.
+            None if is_null(text) && !matches!(text, "none" | "null") => {
+                let why = "partition: it is empty or NULL: fill it in, or remove the line";
+                return Err(why.to_owned());
+            }
+            None => Partition::Name(self.partitions.add(Column::Partition, text)?),
+        };
+        let table = self.tables.add(Column::Table, &values[Column::Table])?;
+        Ok(Key { table, partition })
+    }
+
+    /// Adds the names of another listing, and returns a function that converts its keys.
+    pub(super) fn merge(&mut self, other: &Self) -> impl Fn(Key) -> Key + use<> {
+        let tables = self.tables.merge(&other.tables);
+        let names = self.partitions.merge(&other.partitions);
+        move |key| Key {
+            table: tables[key.table as usize],
+            partition: match key.partition {
+                Partition::Name(name) => Partition::Name(names[name as usize]),
+                number => number,
+            },
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rows {
+    pub rows: Vec<Row>,
+    pub keys: Keys,
     pub holders: Names,
     pub times: TimeReader,
+    /// The partitions without a holder. They may get one in a later listing.
+    pub vacant: Vec<Key>,
+    /// The names in `vacant`. They are separate, so that the numbers of the tables in a single
+    /// listing depend only on its leases.
+    pub vacant_keys: Keys,
     /// Whether the ids of the partitions count through the whole cluster.
     pub has_cluster_wide_ids: bool,
 }
 
+/// Fails if a listing that has this number of `leases` can't have another one.
+pub(super) fn check_limit(leases: usize) -> Result<(), String> {
+    if leases as u64 >= MAX_LEASES {
+        return Err(format!(
+            "more than {} leases, the limit of a listing: export fewer tables",
+            count(MAX_LEASES)
+        ));
+    }
+    Ok(())
+}
+
 impl Rows {
-    pub(super) fn add(&mut self, line: u32, values: &Values<'_>) -> Result<(), String> {
-        if self.rows.len() as u64 >= MAX_LEASES {
+    pub(super) fn new(has_cluster_wide_ids: bool) -> Self {
+        Self {
+            has_cluster_wide_ids,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn add(&mut self, line: u32, values: Values<'_>, unused: u32) -> Result<(), String> {
+        let index = self.rows.len();
+        check_limit(index)?;
+        if values.is_leader().is_none() {
             return Err(format!(
-                "more than {} leases, the limit of a listing: export fewer tables",
-                count(MAX_LEASES)
+                "role: `{}` is no known word for a leader or a follower: replace it by `leader` or \
+                 `follower`. If each row is a lease, add `--columns role=`",
+                shorten(&values[Column::Role])
             ));
         }
-        if is_null(values.partition) {
-            let why = "partition: it is empty or NULL: fill it in, or remove the line";
-            return Err(why.to_owned());
-        }
-        let partition = match parse_partition(values.partition) {
-            Some(number) => Partition::Number(number),
-            None => Partition::Name(self.partitions.add(Column::Partition, values.partition)?),
-        };
-        let index = self.rows.len();
+        // A partition that is moving has the form `source -> target`.
+        let holder = &values[Column::Holder];
+        let source = holder
+            .find('>')
+            .and_then(|at| holder[..at].strip_suffix(" -"));
+        let mut time = |column| self.times.read(column, &values[column], index);
         let row = Row {
             line,
-            table: self.tables.add(Column::Table, values.table)?,
-            partition,
-            holder: self.holders.add(Column::Holder, values.holder)?,
-            start: self.times.read(Column::Start, values.start, index)?,
-            expiration: self
-                .times
-                .read(Column::Expiration, values.expiration, index)?,
+            unused,
+            key: self.keys.add(values)?,
+            holder: self.holders.add(Column::Holder, source.unwrap_or(holder))?,
+            start: time(Column::Start)?,
+            expiration: time(Column::Expiration)?,
         };
         self.rows.push(row);
         Ok(())
     }
 
-    /// Drops each row that repeats an earlier one, and returns their number. Fails if a partition
-    /// has two different leases.
-    pub(super) fn remove_repeated(&mut self) -> Result<u64, ListingError> {
-        // A range that spans several tables has one lease, but is listed once for each table. If
-        // an id has different leases, the ids must start again in each table after all.
-        if self.has_cluster_wide_ids
-            && let Ok(removed) = self.remove_repeated_by(|row| (0, row.partition))
-        {
-            return Ok(removed);
+    /// Adds a row without a holder, unless its names are invalid. It is no lease, so that is no
+    /// error.
+    pub(super) fn add_vacant(&mut self, values: Values<'_>) {
+        if check_limit(self.vacant.len()).is_ok() {
+            self.vacant.extend(self.vacant_keys.add(values));
         }
-        self.remove_repeated_by(|row| (row.table, row.partition))
     }
 
-    /// Changes nothing if two rows with the same key have different leases.
-    fn remove_repeated_by(
-        &mut self,
-        key: impl Fn(&Row) -> (u32, Partition),
-    ) -> Result<u64, ListingError> {
+    /// Fails if the first row may be a second line of the header, such as one with units: only it
+    /// has no number as its partition, and only it has its holder.
+    pub(super) fn check_first(&self) -> Result<(), ListingError> {
+        let Some(first) = self.rows.first() else {
+            return Ok(());
+        };
+        let Partition::Name(name) = first.key.partition else {
+            return Ok(());
+        };
+        let name = self.keys.partitions.get(name);
+        let others = self.rows.iter();
+        let mut others = others
+            .filter(|row| row.key.partition != first.key.partition)
+            .peekable();
+        let is_unlike = |row: &Row| {
+            matches!(row.key.partition, Partition::Number(_)) && row.holder != first.holder
+        };
+        if others.peek().is_none() || starts_with_digit(name) || !others.all(is_unlike) {
+            return Ok(());
+        }
+        let why = format!(
+            "partition: only `{}` is no number, so the line may belong to the header: remove it, or \
+             move it below the next line if it is a lease",
+            shorten(name)
+        );
+        let number = first.line;
+        Err(ListingError::Line { number, why })
+    }
+
+    /// Drops each row that repeats an earlier one, and returns their number. Fails if a partition
+    /// has two different rows.
+    pub(super) fn remove_repeated(&mut self) -> Result<u64, ListingError> {
+        self.remove_repeated_by_identity().or_else(|error| {
+            // If an id has different leases, the ids must start again in each table after all.
+            if std::mem::take(&mut self.has_cluster_wide_ids) {
+                self.remove_repeated_by_identity()
+            } else {
+                Err(error)
+            }
+        })
+    }
+
+    /// Changes nothing if a partition has two different rows.
+    fn remove_repeated_by_identity(&mut self) -> Result<u64, ListingError> {
+        let key = |row: &Row| row.key.identity(self.has_cluster_wide_ids);
         if self.rows.is_sorted_by(|a, b| key(a) < key(b)) {
             return Ok(0);
         }
@@ -100,11 +177,12 @@ impl Rows {
                 continue;
             }
             let (earlier, row) = (&self.rows[first as usize], &self.rows[second as usize]);
-            if !row.has_same_lease(earlier) {
+            let is_same_row = self.has_cluster_wide_ids || row.unused == earlier.unused;
+            if !(is_same_row && row.has_same_lease(earlier)) {
                 let why = format!(
-                    "this partition has a different lease on line {}: remove one of the two lines. If they \
-                     belong to different tables, name that column with `--columns table=NAME`. If one is a \
-                     follower, mark it as `follower` in a column `role`",
+                    "this partition is also on line {}, with other values: remove one of the two lines. If \
+                     they belong to different tables, name that column with `--columns table=NAME`. If one \
+                     is a follower, mark it as `follower` in a column `role`",
                     earlier.line
                 );
                 let number = row.line;
@@ -123,27 +201,30 @@ impl Rows {
     /// If any table has a name, all tables are numbered in the order in which they first appear,
     /// and likewise the partitions of a table if any of them has a name.
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
-        // A table keeps its number only if that is written in the normal way. Otherwise the tables
-        // `07` and `7` would get the same id.
-        let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
-        let ids: Option<Vec<i32>> = self.tables.iter().map(id).collect();
+        let ids: Option<Vec<i32>> = self.keys.tables.iter().map(table_id).collect();
         let ids = ids.unwrap_or_default();
-        let mut next_numbers = vec![None; self.tables.0.len()];
+        let mut next_numbers = vec![None; self.keys.tables.len()];
         for row in &self.rows {
-            if matches!(row.partition, Partition::Name(_)) {
-                next_numbers[row.table as usize] = Some(0);
+            if matches!(row.key.partition, Partition::Name(_)) {
+                next_numbers[row.key.table as usize] = Some(0);
             }
         }
         self.rows.iter().map(move |row| {
-            let table = row.table as usize;
-            let partition = match (&mut next_numbers[table], row.partition) {
+            let table = row.key.table as usize;
+            let partition = match (&mut next_numbers[table], row.key.partition) {
                 (Some(next), _) => std::mem::replace(next, *next + 1),
                 (None, Partition::Number(number) | Partition::Name(number)) => number,
             };
-            let id = ids.get(table).copied().unwrap_or(row.table as i32);
+            let id = ids.get(table).copied().unwrap_or(row.key.table as i32);
             GroupId::first_of(GroupKind::Table, id).with_partition(partition)
         })
     }
+}
+
+/// The id of a table whose name is a number. That must be written in the normal way, because the
+/// tables `07` and `7` would otherwise get the same id.
+pub(super) fn table_id(name: &str) -> Option<i32> {
+    name.parse().ok().filter(|id: &i32| id.to_string() == name)
 }
 
 /// Parses a number as it is, or as a spreadsheet has formatted it: `1200`, `1200.0`, `1,200` or
@@ -170,71 +251,4 @@ fn parse_partition(text: &str) -> Option<u32> {
     };
     let number = text.parse().ok().or_else(formatted)?;
     (number <= GroupId::MAX_PARTITION).then_some(number)
-}
-
-/// The distinct names of a column, in the order in which they first appear.
-#[derive(Default)]
-pub(super) struct Names(IndexSet<Box<str>, RandomState>);
-
-impl Names {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|name| &**name)
-    }
-
-    pub(super) fn contains(&self, name: &str) -> bool {
-        self.0.contains(name)
-    }
-
-    /// Returns the index of a name, after adding it if it is new.
-    fn add(&mut self, column: Column, name: &str) -> Result<u32, String> {
-        if let Some(index) = self.0.get_index_of(name) {
-            return Ok(index as u32);
-        }
-        let column = column.name();
-        if name.contains('\n') {
-            return Err(format!("{column}: {UNCLOSED_QUOTE}"));
-        }
-        if name.contains(char::REPLACEMENT_CHARACTER) {
-            let name = shorten(name);
-            return Err(format!(
-                "{column}: `{name}` is not UTF-8: save the file as UTF-8"
-            ));
-        }
-        if !name.is_empty() && !is_name(name) {
-            let name = shorten(name);
-            return Err(format!("{column}: found `{name}`, but {NAME_RULES}"));
-        }
-        // macOS writes an accent as a character of its own.
-        let name = if name.is_ascii() {
-            name.into()
-        } else {
-            name.nfc().collect::<String>().into()
-        };
-        Ok(self.0.insert_full(name).0 as u32)
-    }
-
-    /// Two names that a person may have meant as one, such as `Orders` and `orders`.
-    pub(super) fn find_similar(&self) -> Option<[&str; 2]> {
-        let mut seen = HashMap::with_hasher(RandomState::default());
-        self.iter().find_map(|name| {
-            let Cow::Owned(plain) = simplify(name) else {
-                return None;
-            };
-            let other = match self.0.get(plain.as_str()) {
-                Some(other) if **other != *name => &**other,
-                _ => seen.insert(plain, name)?,
-            };
-            Some([other, name])
-        })
-    }
-}
-
-/// A name in lower case and in the usual form of its characters, without a period at its end.
-fn simplify(name: &str) -> Cow<'_, str> {
-    let is_plain = |byte: u8| byte.is_ascii() && !byte.is_ascii_uppercase();
-    if name.bytes().all(is_plain) && !name.ends_with('.') {
-        return Cow::Borrowed(name);
-    }
-    let normal = name.trim_end_matches('.').nfkc();
-    Cow::Owned(normal.flat_map(char::to_lowercase).collect())
 }

@@ -1,6 +1,7 @@
 //! What the commands report about how they have read a listing.
 
 use std::collections::BTreeMap;
+use std::ops::AddAssign;
 use std::time::Duration;
 
 use leasehold_format::model::ids::shorten;
@@ -22,6 +23,15 @@ pub struct LeftOut {
     pub repeated: u64,
     /// Titles, rules, repeated headers, row counts and totals.
     pub other_lines: u64,
+}
+
+impl AddAssign for LeftOut {
+    fn add_assign(&mut self, other: Self) {
+        self.followers += other.followers;
+        self.without_holder += other.without_holder;
+        self.repeated += other.repeated;
+        self.other_lines += other.other_lines;
+    }
 }
 
 /// How a listing was read.

@@ -1,11 +1,20 @@
 use std::io::{self, Read};
+use std::time::Duration;
 
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::random::SplitMix64;
+
+use crate::listing::leases::ASSUMED_NOW;
 use crate::listing::*;
 
 /// Reads a listing in which `@` stands for the first 8 digits of a time in seconds.
 fn read(bytes: &[u8], columns: &ColumnNames) -> Result<Listing, ListingError> {
     let parts: Vec<_> = bytes.split(|byte| *byte == b'@').collect();
-    Listing::read(&mut parts.join(&b"17000000"[..]).as_slice(), columns)
+    let options = ReadOptions {
+        columns: columns.clone(),
+        is_lenient: false,
+    };
+    Listing::read(&mut parts.join(&b"17000000"[..]).as_slice(), &options)
 }
 
 fn listing(text: &str) -> Listing {
@@ -119,20 +128,20 @@ logs  2     p      RELOCATING       5 192.0.2.2 hot 2 -> 192.0.2.1 xYz hot 1
 }
 
 #[test]
-fn each_listing_of_kubectl_has_its_own_widths() {
+fn each_listing_of_kubectl_has_its_own_widths_and_table() {
     let listing = listing(
         "$ kubectl get leases
 NAME    HOLDER   AGE
 lock             3d
 timer   pod-1    9s
 $ kubectl get leases -n x
-$ kubectl -n y
+$ kubectl get
 NAME            HOLDER           AGE
 a-longer-name   a-longer-pod-2   1h
 Total: 2 leases
 ",
     );
-    assert_eq!(leases(&listing), "0/0 pod-1, 0/1 a-longer-pod-2");
+    assert_eq!(leases(&listing), "0/0 pod-1, 1/0 a-longer-pod-2");
     assert_eq!(left_out(&listing), [0, 1, 0, 5]);
 }
 
@@ -196,13 +205,51 @@ fn ranges_are_told_apart_by_id_and_tables_by_schema() {
 }
 
 #[test]
-fn missing_rows_are_noticed_by_the_row_count() {
-    let listing = listing("region_id,leader_store_id\n1,0\n2,4\n3 rows in set");
-    assert_eq!(leases(&listing), "0/2 4");
-    assert_eq!(
-        listing.warnings(),
-        ["line 4 says that there are 3 rows, but the file has only 2 above it"]
-    );
+fn listing_that_lacks_rows_is_read_only_leniently() {
+    const ROWS: &str = "region_id,leader_store_id\n1,0\n2,4\n";
+    const PARTITION: &str = "Topic: x Partition: 2 Leader: 4\n";
+    let topic = |count| format!("Topic: x PartitionCount: {count}\n{PARTITION}");
+    for (text, expected) in [
+        (
+            format!("{ROWS}3 rows in set"),
+            "line 4, it counts 3 rows, but the file has only 2",
+        ),
+        (
+            format!("{ROWS}(2 rows)\n{ROWS}(1,200 rows)"),
+            "line 8, it counts 1,200 rows",
+        ),
+        (
+            format!("{ROWS}...,..."),
+            "line 4, it stands for omitted rows",
+        ),
+        (
+            topic(2),
+            "line 1, it counts 2 partitions, but the file has only 1",
+        ),
+        (topic(2) + &topic(1), "line 1, it counts 2 partitions"),
+        (topic(2) + ROWS, "line 1, it counts 2 partitions"),
+        (
+            ROWS.to_owned() + &topic(2),
+            "line 4, it counts 2 partitions",
+        ),
+        (
+            topic(1) + "Topic: y PartitionCount:1",
+            "line 3, it counts 1 partition,",
+        ),
+    ] {
+        let error = parse(text.as_bytes()).unwrap_err();
+        assert!(
+            error.starts_with(expected) && error.ends_with("--lenient"),
+            "{error}"
+        );
+        let lenient = ReadOptions {
+            is_lenient: true,
+            ..ReadOptions::default()
+        };
+        let listing = Listing::read(&mut text.as_bytes(), &lenient).unwrap();
+        assert!(listing.warnings()[0].starts_with(expected), "{text}");
+        assert!(leases(&listing).starts_with("0/2 4"), "{text}");
+    }
 }
 
 #[test]
@@ -222,7 +269,7 @@ fn lines_around_the_leases_change_nothing() {
         format!("{HEADER}\nx,0,1\nx,1,2\ny,0,1\nTotal,3,2\nExported on Friday, at noon"),
         format!("{HEADER}\nx,0,1\nx,1,2\nSubtotal,2,\ny,0,1\nTOTAL:,3,2 nodes\nSum,3\nTotal,,2"),
         format!("{HEADER}\nx,0,1\nx,1,2\n\u{feff}{HEADER}\ny,0,1\nx,1,2"),
-        format!("{HEADER}\nx,0,1\nx,1,2\nAnother,export,of,today\nHolder;Table;Partition;Size\n1;y;0;5"),
+        format!("{HEADER}\nx,0,1\nx,1,2\nAnother export, of today\nHolder;Table;Partition;Size\n1;y;0;5"),
         format!("{HEADER},\nx,0,1\nx,1,2,\ny,0,1,,"),
         format!("{HEADER},\"last\nseen\"\nx,0,1,\"two\nlines, or \"\"three\"\"\"\nx,1,2,\ny,0,1,"),
         "| table | partition | holder |\n|:--|--:|---|\n| x | 0 | 1 |\n| x | 1 | 2 |\n| y | 0 | 1 |".to_owned(),
@@ -247,6 +294,128 @@ fn table_may_be_called_like_a_total_or_a_column() {
         let text = format!("table,partition,holder\n{text}");
         assert_eq!(leases(&listing(&text)), expected);
     }
+}
+
+#[test]
+fn row_that_may_be_a_total_is_judged_in_any_order() {
+    for (rows, expected) in [
+        (["x,0,a", "x,1,b", "y,7,48213"], Some(3)),
+        (["x,0,1", "x,1,2", "total,2,2"], Some(3)),
+        (["Total,0,1", "x,1,2", "Total,2,2"], Some(3)),
+        (["x,0,a", "x,1,b", "Total,30,2"], Some(2)),
+        (["x,3,1", "x,4,2", "Total,2,2"], Some(2)),
+        (["x,3,1", "x,4,2", "Grand Total,7,3"], Some(2)),
+        (["x,0,1", "x,1,2", "Total,30,2"], None),
+    ] {
+        for first in 0..rows.len() {
+            let mut rows = rows;
+            rows.rotate_left(first);
+            let text = format!("table,partition,holder\n{}", rows.join("\n"));
+            match parse(text.as_bytes()) {
+                Ok(batch) => assert_eq!(Some(batch.len()), expected, "{text}"),
+                Err(error) => {
+                    assert!(error.contains("a total or a lease"), "{error}");
+                    assert_eq!(expected, None, "{text}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn names_that_look_like_something_else_are_names() {
+    for (text, expected) in [
+        (
+            "Topic: a Partition: 0 Leader: 1\nTopic: Total Partition: 1 Leader: 1",
+            "0/0 1, 1/1 1",
+        ),
+        ("none,0,a\nnull,0,a\nn/a,0,a", "0/0 a, 1/0 a, 2/0 a"),
+        ("namespace,name,holder\nx,none,a\nx,null,b", "0/0 a, 0/1 b"),
+        (
+            "namespace,topic,partition,leader\nk,a,0,1\nk,b,0,1\nl,b,0,1",
+            "0/0 1, 1/0 1, 2/0 1",
+        ),
+    ] {
+        assert_eq!(leases(&listing(text)), expected, "{text}");
+    }
+}
+
+#[test]
+fn role_is_a_known_word_or_an_error() {
+    let text = "shard,node,role\n0,a,PRIMARY\n0,b,RDONLY\n1,a,s\n1,b,1.0\n2,a,\n3,,spare";
+    assert_eq!(leases(&listing(text)), "0/0 a, 0/1 b, 0/2 a");
+    let error = parse(format!("{text}\n4,a,spare").as_bytes()).unwrap_err();
+    assert!(
+        error.starts_with("line 8, role: `spare` is no known"),
+        "{error}"
+    );
+}
+
+#[test]
+fn drawn_table_has_no_quotes_and_can_have_types() {
+    let duckdb = "┌─────────┬───────────┬─────────┐
+│  table  │ partition │ holder  │
+│ varchar │   int64   │ varchar │
+├─────────┼───────────┼─────────┤
+│ orders  │         0 │ n1      │
+├─────────┴───────────┴─────────┤
+│ 1 row               3 columns │
+└───────────────────────────────┘";
+    assert_eq!(leases(&listing(duckdb)), "0/0 n1");
+    for key in [
+        "\"abcdef|\"",
+        "a | b | c",
+        "木木 | 木",
+        "e\u{301}|       ",
+        "éééééééé|",
+    ] {
+        let text = format!(" start_key | range_id | lease_holder\n {key} |        7 | a");
+        assert_eq!(leases(&listing(&text)), "0/7 a", "{text}");
+    }
+}
+
+#[test]
+fn aligned_row_needs_no_padding() {
+    let text = "index  shard prirep node\norders 0     p      a b\norders 10000 p      a b c";
+    assert_eq!(leases(&listing(text)), "0/0 a b, 0/10000 a b c");
+    let text = "index  shard node\norders 0     a\norders 10000 a b c\nListed on Friday at noon";
+    assert_eq!(leases(&listing(text)), "0/0 a, 0/10000 a b c");
+}
+
+#[test]
+fn series_keeps_the_numbers_of_tables_and_partitions() {
+    let changes = |texts: &[&str]| -> Vec<String> {
+        let (mut series, first) = ListingSeries::new(&listing(texts[0]), Duration::ZERO).unwrap();
+        let first = first.rows().iter().map(|row| row.group().to_string());
+        let mut all = vec![first.collect::<Vec<_>>().join(" ")];
+        for text in &texts[1..] {
+            let holders = series.add(&listing(text)).unwrap().holders;
+            let changes = holders.iter().map(|(group, holder)| {
+                format!("{group}={}", holder.as_ref().map_or("", |node| &node.name))
+            });
+            all.push(changes.collect::<Vec<_>>().join(" "));
+        }
+        all.iter().map(|text| text.replace("table/", "")).collect()
+    };
+    // A partition without a holder has a number too.
+    assert_eq!(
+        changes(&["x,2,a\nx,1,none\nx,0,a", "y,0,b\nx,1,b\nx,2,a"]),
+        ["0/0 0/2", "0/0= 0/1=b 1/0=b"]
+    );
+    // A table keeps its own number, unless another one has got that.
+    assert_eq!(
+        changes(&["7,0,a", "7,0,a\nx,0,a\n9,0,a", "7,0,a\nx,0,a\n9,0,a\n0,0,b"]),
+        ["7/0", "0/0=a 9/0=a", "1/0=b"]
+    );
+    // A region is the same one, whichever listing without a table has it.
+    let regions = |ids: &[u32]| -> String {
+        let listing = |id| format!("region_id,leader_store_id\n{id},1\n");
+        ids.iter().map(listing).collect()
+    };
+    assert_eq!(
+        changes(&[&regions(&[40, 50]), &regions(&[30, 40, 50])]),
+        ["0/0 1/0", "0/1=1"]
+    );
 }
 
 #[test]
@@ -567,18 +736,40 @@ fn errors_name_line_and_column() {
             b"1,0,a,@01,@02\r\n\r\n1,,a,@01,@02",
             "line 3, partition: it is empty",
         ),
-        (
-            b"1,x,a\n1,x,b",
-            "line 2, this partition has a different lease on line 1",
-        ),
+        (b"1,x,a\n1,x,b", "line 2, this partition is also on line 1"),
         (
             b"\n1,0,a,@01\n1,0,a,@02",
-            "line 3, this partition has a different lease on line 2",
+            "line 3, this partition is also on line 2",
         ),
         (
             b"1,0,a\n1,1,a,@01\n1,2,a",
             "line 2, expected 3 fields, found 4",
         ),
+        (
+            b"table,name,holder\nx,a,n\nx,b\ntable,name,holder\ny,a,n",
+            "line 3, expected 3 fields, found 2",
+        ),
+        (
+            b"table,name,holder\nx,a,n\nx,b",
+            "line 3, expected 3 fields",
+        ),
+        (
+            b"logs 0 p STARTED  12 node\nlogs 0 r STARTED 120 b",
+            "line 1, this looks like a row, so the file seems to have no header",
+        ),
+        (
+            b"cluster,topic,partition,leader\neast,t,0,1\nwest,t,0,1",
+            "line 3, this partition is also on line 2, with other values",
+        ),
+        (
+            b"table,partition,holder\nname,number,name\nx,0,a",
+            "line 2, partition: only `number` is no number",
+        ),
+        (
+            b"a,0,n\ntable,partition,holder\nx,0,n",
+            "line 1, this row is above the header",
+        ),
+        (&[b'\n'; 100], "more than 99 lines above the header"),
         (b"1,0,a\n1,1", "line 2, expected 3 fields, found 2"),
         (b"x,0,a\nx 1 a\nx,2,a", "line 2, expected 3 fields, found 1"),
         (
@@ -624,7 +815,7 @@ fn endless_line_or_quote_is_refused_at_its_limit() {
         ("1,0,\"", b'\n', "line 1, a quote"),
     ] {
         let mut input = io::BufReader::new(start.as_bytes().chain(io::repeat(byte)));
-        let error = Listing::read(&mut input, &ColumnNames::default()).unwrap_err();
+        let error = Listing::read(&mut input, &ReadOptions::default()).unwrap_err();
         assert!(error.to_string().starts_with(expected), "{error}");
     }
 }

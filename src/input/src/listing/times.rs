@@ -41,13 +41,14 @@ const EXPECTED: &str =
 type Readings = [Option<HybridTimestamp>; DateOrder::ALL.len()];
 
 /// A date that has several readings as long as the order of the file is not known.
+#[derive(Debug)]
 struct UndecidedDate {
     row: u32,
     column: Column,
     readings: Readings,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct TimeReader {
     /// For each [`DateOrder`], whether a date of the file is invalid in it.
     is_excluded: [bool; DateOrder::ALL.len()],
@@ -57,7 +58,7 @@ pub(super) struct TimeReader {
 }
 
 /// How the times of one column are written so far.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Spelling {
     /// The precision of the most exact time. `None` if the column has no time yet.
     precision: Option<Duration>,

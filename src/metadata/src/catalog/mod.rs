@@ -12,6 +12,7 @@ pub mod command;
 pub mod duration;
 pub mod error;
 pub mod ignite;
+pub mod imported_listings;
 pub mod limits;
 pub mod members;
 pub mod node_names;

@@ -24,6 +24,7 @@ use crate::catalog::assumed_ages::AssumedAges;
 use crate::catalog::command::CommandId;
 use crate::catalog::error::InvalidRecord;
 use crate::catalog::ignite::IgniteCluster;
+use crate::catalog::imported_listings::ImportedListings;
 use crate::catalog::limits::FixedLimits;
 use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
@@ -49,6 +50,9 @@ pub struct ClusterRecord {
     /// For a cluster that was imported without the starts of its leases: the ages that they got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assumed_ages: Option<AssumedAges>,
+    /// For a cluster that was imported from several listings: the history that they have become.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listings: Option<ImportedListings>,
     /// For a cluster that was imported from Ignite: its zone names, voters and timers.
     #[serde(default, skip_serializing_if = "IgniteCluster::is_unknown")]
     pub ignite: IgniteCluster,

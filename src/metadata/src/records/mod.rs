@@ -71,4 +71,4 @@ pub use crate::records::read::{
     MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,
 };
 pub use crate::records::sizes::SizeRecord;
-pub use crate::records::write::{encode, execute_request};
+pub use crate::records::write::{encode, execute_request, write_operations};

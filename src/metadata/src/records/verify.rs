@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::catalog::Catalog;
 use crate::catalog::error::UnreadableRecord;
-use crate::records::cluster::RECORD_KEY;
+use crate::records::cluster::{RECORD_KEY, read_catalog};
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
@@ -74,8 +74,12 @@ pub struct Finding {
 /// If the store can't be read for another reason than damage, or has a value of a newer release.
 /// Only that release can say whether such a store is damaged.
 pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyReport, ReadError> {
+    // If the cluster record is damaged, the checks below report that.
+    let catalog = read_catalog(store).ok().flatten();
+    let listings = catalog.and_then(|catalog| catalog.record().listings);
     let mut verifier = Verifier {
         store,
+        rules_hold_from: listings.map_or(0, |listings| listings.last_revision),
         history_checker: HistoryChecker::new(max_skew),
         done_known_from: 0,
         state: None,
@@ -100,6 +104,9 @@ pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyRepor
 struct Verifier<'a> {
     store: &'a dyn Metastorage,
     history_checker: HistoryChecker,
+    /// The batches before this revision show the listings of another system. That system has not
+    /// waited for the expirations that the import has added, so its leases seem to overlap.
+    rules_hold_from: Revision,
     /// For batches before this revision, history compaction may have deleted the Done reports that
     /// allowed their leases to start without the wait for the maximum skew.
     done_known_from: Revision,
@@ -313,8 +320,10 @@ impl Verifier<'_> {
         }
         let batch = self.state.as_ref()?.delta_log.batch().clone();
         let is_done_known = entry.mod_revision >= self.done_known_from;
-        for violation in self.history_checker.check(&batch, is_done_known) {
-            self.add_finding(revision, Some(key), violation);
+        if entry.mod_revision >= self.rules_hold_from {
+            for violation in self.history_checker.check(&batch, is_done_known) {
+                self.add_finding(revision, Some(key), violation);
+            }
         }
         Some(CheckedBatch {
             entry: entry.clone(),

@@ -296,8 +296,19 @@ fn write_batch(
     }
 }
 
-/// Returns the transaction that stores a batch, its size record and a heartbeat.
 fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction {
+    let mut failure = read_contents();
+    failure.push(Op::Get(size_key(write.time)));
+    Transaction {
+        conditions: batch_conditions(write),
+        success: write_operations(write, encoded),
+        failure,
+    }
+}
+
+/// The operations that store a batch, its size record and a heartbeat. Without the conditions that
+/// [`execute_request`] adds, they are only safe in a store that has no other writer.
+pub fn write_operations(write: &BatchWrite, encoded: &EncodedBatch) -> Vec<Op> {
     let size_record = encoded.size_record.encode();
     let record = encoded.record.as_slice().into();
     let last_delta = write.delta_log.delta_index();
@@ -313,16 +324,9 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     for (key, value) in done_and_waits(write) {
         operations.push(Op::Put(key.into(), value));
     }
-    let size_key = size_key(write.time);
-    operations.push(Op::Put(size_key.clone(), size_record.into()));
+    operations.push(Op::Put(size_key(write.time), size_record.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
-    let mut failure = read_contents();
-    failure.push(Op::Get(size_key));
-    Transaction {
-        conditions: batch_conditions(write),
-        success: operations,
-        failure,
-    }
+    operations
 }
 
 /// The keys and values that are stored with only some batches.

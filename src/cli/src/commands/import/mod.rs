@@ -1,31 +1,37 @@
-//! `leasehold import`: creates a data directory from a list of leases, or from a cluster of Apache
-//! Ignite 3.
+//! `leasehold import`: creates a data directory from a list of leases, from successive
+//! [`listings`], or from a cluster of Apache Ignite 3.
 //!
 //! The crate `leasehold-import` does the conversion. This module opens the inputs, tells a dump
 //! from other files, and prints the summary. Afterwards, commands such as `plan`, `sizes` and
 //! `outages` work on the imported cluster.
 
+mod imported;
+mod listings;
 mod text;
 
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::data_directory::NewDataDirectory;
 use leasehold_format::codec::naive_size;
 use leasehold_import::{
-    DETECTION_BYTES, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, Summary, is_dump,
+    DETECTION_BYTES, ImportError, Importer, ListImporter, MAX_BATCH_BYTES, NOT_FLUSHED, RestApi,
+    Summary, is_dump,
 };
 use leasehold_input::lease_file::LeaseFile;
-use leasehold_input::listing::ListingSummary;
 use leasehold_metastorage::store::StoreError;
+use leasehold_stores::sled::SledStore;
 use serde::Serialize;
 
 use crate::args::ignite::IgniteArgs;
 use crate::args::input_file::{Input, Payload, check_doubt};
 use crate::args::lease_file::{AgeArgs, ColumnArgs, batch_of_listing, warn_of_json};
 use crate::args::shell;
-use crate::commands::import::text::{ImportedList, describe, describe_list};
+use crate::commands::import::imported::{Imported, ImportedList};
+use crate::commands::import::listings::Listings;
+use crate::commands::import::text::{describe, describe_history, describe_list};
 use crate::output::{self, CommandError, Context, StatusLineGuard, live};
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -38,6 +44,9 @@ const START_BYTES: u64 = 1 << 10;
 /// FILE can be a CSV, the listing of another database, or any other file that `leasehold compare`
 /// reads. `plan`, `check` and `run` can then simulate a cluster with these tables, nodes and
 /// leases.
+///
+/// With --every, several listings become a history, with leasehold's renewals between them.
+/// `leasehold sizes` then says what it costs in each format and layout.
 ///
 /// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a
 /// running cluster of Apache Ignite 3. It sends only GET requests, and all nodes must be up.
@@ -56,6 +65,7 @@ const START_BYTES: u64 = 1 << 10;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold import topics.txt --data mine
+  leasehold import 00.txt 01.txt 02.txt --every 1m --data mine
   leasehold import --ignite http://127.0.0.1:10300 --data mine
   leasehold import --ignite https://db1:10400 --trusted-ca-file ca.pem \\
       --user admin --password-file password.txt --data mine
@@ -63,10 +73,14 @@ const START_BYTES: u64 = 1 << 10;
   leasehold import dump.txt --data mine --skip-damaged
   leasehold import older.bin newer.bin --data mine")]
 pub(crate) struct Import {
-    /// One list of leases, one dump, or files of single batches. `-` is standard input, the
-    /// default without --ignite
+    /// One list of leases, successive listings, one dump, or files of single batches. `-` is
+    /// standard input, the default without --ignite
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// The time from one listing to the next. Give the oldest file first
+    #[arg(long, value_name = "DURATION", value_parser = listings::parse_every,
+          conflicts_with_all = ["ignite", "skip_damaged"])]
+    every: Option<Duration>,
     #[command(flatten)]
     columns: ColumnArgs,
     #[command(flatten)]
@@ -77,8 +91,8 @@ pub(crate) struct Import {
     /// Skip damaged lines of a dump with a warning, instead of failing at the first one
     #[arg(long)]
     skip_damaged: bool,
-    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
-    /// The leases can then be wrong, and commands that show them say so
+    /// Also accept a listing that lacks rows, or a batch of Ignite that lacks its distribution
+    /// zones or leaves a holder open. The leases can then be wrong
     #[arg(long)]
     lenient: bool,
     /// Print JSON
@@ -103,45 +117,72 @@ impl Import {
         } else if self.files.is_empty() && is_stdin_redirected() {
             output::warn("standard input is not read: if it has a dump, add the argument `-`");
         }
+        if self.every.take_if(|_| self.files.len() < 2).is_some() {
+            output::warn("--every has no effect, because there is only one file");
+        }
+        let (options, max_age) = (self.columns.options(self.lenient), self.age.max_age());
+        let listings = self
+            .every
+            .map(|every| Listings::new(&self.files, every, options, max_age));
+        let listings = listings.transpose()?;
         let directory = NewDataDirectory::prepare(&self.data)?;
-        let mut list = None;
-        let summary = {
-            let store = directory.create_store()?;
-            let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
-            importer.set_lenient(self.lenient);
-            importer.set_max_age(self.age.max_age());
-            if let Some(api) = &api {
-                importer.read_cluster(api)?;
-            }
-            for file in &self.files {
-                list = self.read(file, api.is_some(), &mut importer)?;
-            }
-            importer.finish()?
+        let store = directory.create_store(true)?;
+        let Imported { summary, list } = match listings {
+            Some(listings) => listings.import(&store)?,
+            None => self.import_files(&store, api.as_ref())?,
         };
+        drop(store);
         directory.finish(output::warn)?;
         self.age.warn_if_unused(summary.assumed_starts);
         let data = self.data.display().to_string();
         if !self.json {
             return output::print(&match &list {
-                Some(list) => describe_list(&summary, list, &data),
+                Some(list) => match list.listings {
+                    Some(listings) => describe_history(&summary, list, listings, &data),
+                    None => describe_list(&summary, list, &data),
+                },
                 None => describe(&summary, &data),
             });
         }
-        let listing = list.and_then(|list| list.listing);
         output::print_json(&ImportJson {
             summary,
             data,
-            listing,
+            list: list.unwrap_or_default(),
         })
     }
 
-    /// Passes a file to the importer. Returns more about it if it is a list of leases.
+    /// Imports one list of leases, or the files and the API of Ignite.
+    fn import_files(
+        &self,
+        store: &SledStore,
+        api: Option<&RestApi>,
+    ) -> Result<Imported, CommandError> {
+        let mut importer = Importer::new(store, &|warning| output::warn(warning))?;
+        importer.set_lenient(self.lenient);
+        importer.set_max_age(self.age.max_age());
+        if let Some(api) = api {
+            importer.read_cluster(api)?;
+        }
+        for file in &self.files {
+            if let Some(list) = self.read(file, api.is_some(), store, &mut importer)? {
+                return Ok(list);
+            }
+        }
+        Ok(Imported {
+            summary: importer.finish()?,
+            list: None,
+        })
+    }
+
+    /// Passes a file of Ignite to the importer. A list of leases must be the only file, and so
+    /// completes the import.
     fn read(
         &self,
         file: &Path,
         must_be_dump: bool,
+        store: &SledStore,
         importer: &mut Importer<'_>,
-    ) -> Result<Option<ImportedList>, CommandError> {
+    ) -> Result<Option<Imported>, CommandError> {
         let input = Input::new(file.to_owned());
         let name = input.name();
         if file.is_dir() {
@@ -175,7 +216,9 @@ impl Import {
                 "{name} is not a dump, because it does not start with 0x: import other files without --ignite"
             )));
         }
-        let file = self.columns.read(&name, &mut whole, MAX_BATCH_BYTES);
+        let file = self
+            .columns
+            .read(&name, &mut whole, MAX_BATCH_BYTES, self.lenient);
         let mut assumed_ages = None;
         let (batch, notes, listing) = match file.map_err(|error| hint_at_hex(error, &start))? {
             LeaseFile::Binary(bytes) => {
@@ -183,8 +226,15 @@ impl Import {
                 return Ok(None);
             }
             LeaseFile::Json(batch) => {
+                self.check_only_file(&name, "a list of leases")?;
                 warn_of_json(&name, &batch);
                 (batch, Vec::new(), None)
+            }
+            LeaseFile::Listing(_) if self.files.len() > 1 => {
+                return Err(CommandError::Usage(format!(
+                    "{name} is a listing: to import several as a history, give the time between \
+                     them, as in --every 1m"
+                )));
             }
             LeaseFile::Listing(listing) => {
                 let max_age = self.age.max_age();
@@ -193,13 +243,16 @@ impl Import {
                 (batch, notes, Some(listing.summary().clone()))
             }
         };
-        self.check_only_file(&name, "a list of leases")?;
-        importer.add_list(name, &batch, assumed_ages)?;
-        Ok(Some(ImportedList {
+        let list = Some(ImportedList {
             naive_bytes: naive_size(&batch) as u64,
             notes,
             listing,
-        }))
+            ..ImportedList::default()
+        });
+        let importer = ListImporter::new(store, name, &batch, None)?;
+        drop(batch);
+        let (summary, _) = importer.finish(assumed_ages, &|warning| output::warn(warning))?;
+        Ok(Some(Imported { summary, list }))
     }
 
     fn check_only_file(&self, name: &str, kind: &str) -> Result<(), CommandError> {
@@ -217,7 +270,8 @@ struct ImportJson {
     #[serde(flatten)]
     summary: Summary,
     data: String,
-    listing: Option<ListingSummary>,
+    #[serde(flatten)]
+    list: ImportedList,
 }
 
 /// Extends the error for a file that `ldb` may have printed without `--hex`, as `key : value`.

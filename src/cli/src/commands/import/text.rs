@@ -1,27 +1,22 @@
 //! The summary of `leasehold import` for a terminal.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::time::DurationExt;
-use leasehold_import::{ObjectSummary, Summary};
-use leasehold_input::listing::ListingSummary;
+use leasehold_import::{ChangeCounts, ObjectSummary, Summary};
+use leasehold_metadata::catalog::imported_listings::ImportedListings;
 use leasehold_text::duration::short_duration;
 
 use crate::args::shell;
-use crate::output::{self, against_naive, bytes, count, counted, paragraph, utc_seconds};
+use crate::commands::import::imported::ImportedList;
+use crate::output::{self, Table, against_naive, bytes, count, counted, paragraph, utc_seconds};
 
-/// Maximum number of rows in the list of zones and tables.
+/// Maximum number of rows in the list of zones and tables, and in that of changes.
 const MAX_ROWS: usize = 12;
 
-/// What the summary says about a list of leases, in addition to the [`Summary`].
-pub(super) struct ImportedList {
-    pub naive_bytes: u64,
-    /// Sentences on how the list was read.
-    pub notes: Vec<String>,
-    /// `None` for JSON lines.
-    pub listing: Option<ListingSummary>,
-}
+const OUR_DRIVER: &str = "The replicas and the settings are assumed, with leasehold's own driver.";
 
 pub(super) fn describe_list(summary: &Summary, list: &ImportedList, data: &str) -> String {
     let mut objects = counted(summary.tables, "table");
@@ -35,11 +30,8 @@ pub(super) fn describe_list(summary: &Summary, list: &ImportedList, data: &str) 
         ("nodes", count(summary.nodes.len() as u64)),
         ("batch", format!("{size} in compact, {saving}")),
     ];
-    let lines = lines
-        .map(|(name, value)| format!("{name:16}{value}\n"))
-        .concat();
-    let assumptions = "The replicas and the settings are assumed, with leasehold's own driver.";
-    let notes = list.notes.iter().map(String::as_str).chain([assumptions]);
+    let lines = labelled(lines);
+    let notes = list.notes.iter().map(String::as_str).chain([OUR_DRIVER]);
     let notes: String = notes.map(paragraph).collect();
     let objects = list_objects(&summary.objects);
     let data = shell::flag("data", data);
@@ -47,6 +39,76 @@ pub(super) fn describe_list(summary: &Summary, list: &ImportedList, data: &str) 
         "Continue with `leasehold plan{data}` or `leasehold run{data}`."
     ));
     format!("{lines}\n{objects}\n{notes}{next}")
+}
+
+pub(super) fn describe_history(
+    summary: &Summary,
+    list: &ImportedList,
+    listings: ImportedListings,
+    data: &str,
+) -> String {
+    let sum = |part: fn(&ChangeCounts) -> u64| count(list.changes.iter().map(part).sum());
+    let changes = format!(
+        "{} moved, {} added, {} removed",
+        sum(|listing| listing.moved),
+        sum(|listing| listing.added),
+        sum(|listing| listing.removed)
+    );
+    let span = short_duration(summary.last_time - summary.first_time);
+    let batches = counted(summary.batches, "batch");
+    let (leases, tables) = (count(summary.leases), counted(summary.tables, "table"));
+    let nodes = counted(summary.nodes.len() as u64, "node");
+    let lines = labelled([
+        (
+            "history",
+            format!("{batches} in {span}, as columnar with deltas"),
+        ),
+        ("changes", changes),
+        ("last leases", format!("{leases} of {tables} on {nodes}")),
+    ]);
+    let start = format!(
+        "The history is assumed to begin at {} UTC.",
+        utc_seconds(summary.first_time)
+    );
+    let data = shell::flag("data", data);
+    let next = format!("To see what it costs, continue with `leasehold sizes{data}`.");
+    let last_notes = [listings.to_string(), start, OUR_DRIVER.to_owned(), next];
+    let notes = list.notes.iter().chain(&last_notes);
+    let notes: String = notes.map(|note| paragraph(note)).collect();
+    format!("{lines}\n{}{notes}", list_changes(&list.changes))
+}
+
+fn labelled(lines: [(&str, String); 3]) -> String {
+    let lines = lines.map(|(name, value)| format!("{name:16}{value}\n"));
+    lines.concat()
+}
+
+/// The table of the listings with the most changes, in the order of their times, and an empty line.
+fn list_changes(changes: &[ChangeCounts]) -> String {
+    const MAX_NAME_CHARS: usize = 24;
+    if changes.is_empty() {
+        return String::new();
+    }
+    let mut rows: Vec<_> = changes.iter().collect();
+    rows.sort_by_key(|listing| Reverse(listing.changed()));
+    rows.truncate(MAX_ROWS);
+    rows.sort_by_key(|listing| listing.time);
+    // The files usually differ only at the end of their paths.
+    let end_of = |name: &str| match name.char_indices().nth_back(MAX_NAME_CHARS) {
+        Some(_) => {
+            let skipped = name.chars().count() + 1 - MAX_NAME_CHARS;
+            "…".chars().chain(name.chars().skip(skipped)).collect()
+        }
+        None => name.to_owned(),
+    };
+    let table = Table::of(&rows)
+        .left("listing", |listing| end_of(&listing.file))
+        .left("time (UTC)", |listing| utc_seconds(listing.time))
+        .right("moved", |listing| count(listing.moved))
+        .right("added", |listing| count(listing.added))
+        .right("removed", |listing| count(listing.removed));
+    let more = output::more_in_json(changes.len() - rows.len());
+    format!("{}{more}\n", table.text())
 }
 
 pub(super) fn describe(summary: &Summary, data: &str) -> String {

@@ -38,6 +38,7 @@ impl Notes {
             Err(error) => Err(error.message()),
         };
         let mut import = Vec::from_iter(source.assumed_ages().map(|ages| ages.to_string()));
+        import.extend(source.imported_listings().as_ref().map(ToString::to_string));
         if let Source::Store(store) = source
             && let Ok(Some(catalog)) = read_catalog(&**store)
             && catalog.record().kind == ClusterKind::Imported

@@ -11,6 +11,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_input::time::PastTime;
 use leasehold_metadata::catalog::assumed_ages::AssumedAges;
+use leasehold_metadata::catalog::imported_listings::ImportedListings;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::{self, SizeRecord};
 use leasehold_metadata::reports::sizes::{
@@ -58,6 +59,15 @@ impl Source {
         match self {
             Self::Instance(client) => client.get::<Status>("/v1/status", &[]).ok()?.assumed_starts,
             Self::Store(store) => read_catalog(&**store).ok()??.record().assumed_ages,
+        }
+    }
+
+    /// The listings from which an import has made the first batches of the cluster. `None` also if
+    /// that can't be read.
+    pub(super) fn imported_listings(&self) -> Option<ImportedListings> {
+        match self {
+            Self::Instance(client) => client.get::<Status>("/v1/status", &[]).ok()?.listings,
+            Self::Store(store) => read_catalog(&**store).ok()??.record().listings,
         }
     }
 

@@ -16,7 +16,7 @@ import { notify } from './redraw.js';
  *   outages: number, open_outages: number, without_candidate: number, store_error: string | null,
  *   warnings: Warning[], broken_assumptions: string[],
  *   format_sample: import('./formats.js').FormatSample | null, assumed_starts: { max_age_ms: number } | null,
- *   commit_times: import('./formats.js').CommitTimes | null,
+ *   listings: { every_ms: number } | null, commit_times: import('./formats.js').CommitTimes | null,
  *   overdue_margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status
  */

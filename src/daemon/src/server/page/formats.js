@@ -203,6 +203,7 @@ function updateTable() {
   if (Object.values(mean).some((figures) => figures?.is_estimate || figures?.is_estimate_with_deltas)) notes.unshift('≈ marks an estimate.');
   if (mean.bookkeeping) notes.unshift(describeDeltas(mean));
   if (cluster.status?.assumed_starts) notes.push(`The import has assumed random ages of up to ${duration(cluster.status.assumed_starts.max_age_ms)}.`);
+  if (cluster.status?.listings) notes.push(`The imported history lacks moves between its listings, which are ${duration(cluster.status.listings.every_ms)} apart.`);
   notes.push('Sizes are means, and dots in their chart are peaks. Times are medians of the codecs alone.', ...describeCommits());
   setText(element('formats-notes'), notes.join(' '));
 }

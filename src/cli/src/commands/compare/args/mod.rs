@@ -90,8 +90,8 @@ pub(crate) struct Compare {
     /// Let --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "html")]
     pub(super) force: bool,
-    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
-    /// The leases can then be wrong
+    /// Also accept a listing that lacks rows, or a batch of Ignite that lacks its distribution
+    /// zones or leaves a holder open. The leases can then be wrong
     #[arg(long, hide_short_help = true, requires = "file")]
     pub(super) lenient: bool,
 }
@@ -191,7 +191,9 @@ impl Compare {
         } else {
             None
         };
-        let has_zones = self.subject.remove_unused(given, why_no_batch, unused)?;
+        let has_zones = self
+            .subject
+            .remove_unused(given, why_no_batch, self.lenient, unused)?;
 
         let is_sweep = !self.subject.points(given)?.is_empty();
         let why_no_deltas = match self.other_report_flag().or(self.csv.then_some("csv")) {

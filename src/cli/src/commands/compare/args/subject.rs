@@ -126,6 +126,7 @@ impl SubjectArgs {
         &mut self,
         given: &UserSettings,
         why_no_batch: Option<&str>,
+        is_lenient: bool,
         unused: &mut Unused<'_>,
     ) -> Result<bool, CommandError> {
         let has_leases = !self.leases.is_empty();
@@ -152,7 +153,8 @@ impl SubjectArgs {
             && self.directory().is_none()
             && why_no_batch.is_none()
         {
-            self.file_leases = Some(read_file(&Input::new(file.clone()), &self.columns)?);
+            let input = Input::new(file.clone());
+            self.file_leases = Some(read_file(&input, &self.columns, is_lenient)?);
         } else {
             self.columns.warn_if_given();
         }
@@ -339,14 +341,23 @@ fn parse_leases(text: &str) -> Result<u32, String> {
     })
 }
 
-fn read_file(input: &Input, columns: &ColumnArgs) -> Result<Subject, CommandError> {
+fn read_file(
+    input: &Input,
+    columns: &ColumnArgs,
+    is_lenient: bool,
+) -> Result<Subject, CommandError> {
     let name = input.name();
     if name.starts_with("http://") || name.starts_with("https://") {
         return Err(CommandError::Usage(format!(
             "{name} is not a file: to measure a running cluster, use --url"
         )));
     }
-    let file = columns.read(&name, &mut input.open_limited()?, MAX_FILE_BYTES)?;
+    let file = columns.read(
+        &name,
+        &mut input.open_limited()?,
+        MAX_FILE_BYTES,
+        is_lenient,
+    )?;
     let subject = Subject::from_file(&name, file)?;
     for warning in subject.warnings() {
         warn(warning);
