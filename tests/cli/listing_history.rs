@@ -70,7 +70,10 @@ fn restart_of_a_broker_shows_in_the_import_and_in_the_sizes() {
     // The topic that has lost one leader is neither dropped nor created.
     let largest = stdout_of(path, 0, "sizes --largest 3");
     assert!(largest.contains("13 leases were changed."), "{largest}");
-    assert!(largest.contains("13 leases were replaced."), "{largest}");
+    assert!(
+        largest.contains("13 leases were replaced or added."),
+        "{largest}"
+    );
 
     let first = leases_at(path, &json!(1));
     let run = stdout_of(path, 0, "run --for 20m --speed max --listen 127.0.0.1:0");
@@ -117,8 +120,11 @@ fn stored_history_has_the_leases_of_each_listing() {
         let mut random = SplitMix64::new(seed);
         let mut cluster = Cluster::new();
         let (mut states, mut listings) = (Vec::new(), Vec::new());
-        for _ in 0..16 {
+        for index in 0..16 {
             change_randomly(&mut cluster, &mut random);
+            if (6..9).contains(&index) {
+                cluster.values_mut().for_each(|holder| *holder = None);
+            }
             listings.push(shuffled_csv(&cluster, &mut random));
             states.push(cluster.values().flatten().cloned().collect::<Vec<_>>());
         }
@@ -201,8 +207,8 @@ fn bad_listing_is_named_and_leaves_no_directory() {
     let cut_off = &KAFKA[2][..KAFKA[2].rfind("\tTopic:").unwrap()];
     for (bad, expected) in [
         (cut_off, "02.txt: line 39, it counts 3 partitions"),
-        ("", "02.txt: no leases, because it is empty"),
-        ("[]", "02.txt: it is no listing or CSV"),
+        ("", "02.txt: it is empty"),
+        ("[]", "02.txt: it is empty, or is no listing"),
     ] {
         let (folder, import) = with_listings(&[KAFKA[0], KAFKA[1], bad, KAFKA[3], "also bad"]);
         let error = stderr_of(folder.path(), 1, &format!("{import} --every 1m --data a/b"));

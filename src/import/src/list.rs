@@ -46,6 +46,8 @@ pub struct ListImporter<'a> {
     /// The time of the last listing.
     time: HybridTimestamp,
     next_renewal: HybridTimestamp,
+    /// The expiration that the last renewal has given.
+    expiration: HybridTimestamp,
 }
 
 impl<'a> ListImporter<'a> {
@@ -73,7 +75,8 @@ impl<'a> ListImporter<'a> {
                 snapshot_every: 1,
             },
         };
-        let leases = renewed(leases, time.plus(timings.lease_interval));
+        let expiration = time.plus(timings.lease_interval);
+        let leases = renewed(leases, expiration);
         Ok(Self {
             store,
             writer: ListWriter::new(name, store, storage, leases, time)?,
@@ -81,6 +84,7 @@ impl<'a> ListImporter<'a> {
             listings: 1,
             time,
             next_renewal: time.plus(timings.renewal_interval()),
+            expiration,
         })
     }
 
@@ -99,17 +103,16 @@ impl<'a> ListImporter<'a> {
         self.listings += 1;
         self.time = self.time.plus(self.every);
         while self.next_renewal < self.time {
-            let (time, expiration) = (self.next_renewal, self.take_renewal());
+            let time = self.renew();
             let (no_changes, no_tables) = (BTreeMap::new(), TableChanges::default());
             self.writer
-                .append(time, expiration, &no_changes, &no_tables)?;
+                .append(time, self.expiration, &no_changes, &no_tables)?;
         }
         let is_renewal = self.next_renewal == self.time;
-        let expiration = if is_renewal {
-            self.take_renewal()
-        } else {
-            self.writer.leases().common_expiration()
-        };
+        if is_renewal {
+            self.renew();
+        }
+        let expiration = self.expiration;
         let mut summary = ChangeCounts {
             file: name,
             time: self.time.time(),
@@ -133,12 +136,12 @@ impl<'a> ListImporter<'a> {
         Ok(summary)
     }
 
-    /// Returns the expiration that the next renewal gives, and schedules the one after it.
-    fn take_renewal(&mut self) -> HybridTimestamp {
-        let timings = Timings::default();
-        let expiration = self.next_renewal.plus(timings.lease_interval);
-        self.next_renewal = self.next_renewal.plus(timings.renewal_interval());
-        expiration
+    /// Moves the expiration as the next renewal does, and returns the time of that renewal.
+    fn renew(&mut self) -> HybridTimestamp {
+        let (time, timings) = (self.next_renewal, Timings::default());
+        self.expiration = time.plus(timings.lease_interval);
+        self.next_renewal = time.plus(timings.renewal_interval());
+        time
     }
 
     /// Stores the record of a simulated cluster that has the last leases. The record has no id,

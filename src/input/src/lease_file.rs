@@ -72,8 +72,11 @@ pub enum LeaseFileError {
          print a table instead, or convert it to a CSV of table,partition,holder"
     )]
     ForeignJson(String),
-    /// The file is a stored batch or JSON, where only a listing will do.
-    #[error("it is no listing or CSV, and only those can be parts of a history")]
+    /// The file is empty, a stored batch or JSON, where only a listing will do.
+    #[error(
+        "it is empty, or is no listing or CSV. If you have no listing of that time, give the \
+         previous file twice"
+    )]
     NoListing,
     /// The JSON is invalid.
     #[error(transparent)]
@@ -130,9 +133,10 @@ impl LeaseFile {
         input: &mut dyn Read,
         options: &ReadOptions,
     ) -> Result<Box<Listing>, LeaseFileError> {
-        match Self::read(input, options, MAX_FILE_BYTES)? {
-            Self::Listing(listing) => Ok(listing),
-            Self::Binary(_) | Self::Json(_) => Err(LeaseFileError::NoListing),
+        match Self::read(input, options, MAX_FILE_BYTES) {
+            Ok(Self::Listing(listing)) => Ok(listing),
+            Ok(_) | Err(LeaseFileError::Empty) => Err(LeaseFileError::NoListing),
+            Err(error) => Err(error),
         }
     }
 }

@@ -25,6 +25,7 @@ pub struct LineReader<'a> {
     line: Vec<u8>,
     /// Whether the previous line has ended with CR, so that an LF after it belongs to that line.
     is_after_cr: bool,
+    is_at_end: bool,
 }
 
 impl<'a> LineReader<'a> {
@@ -34,7 +35,13 @@ impl<'a> LineReader<'a> {
             input,
             line: Vec::new(),
             is_after_cr: false,
+            is_at_end: false,
         }
+    }
+
+    /// Whether the last line was ended by the end of the input, and not by a line break.
+    pub(crate) const fn is_at_end(&self) -> bool {
+        self.is_at_end
     }
 
     /// The next line without its end, or `None` at the end of the input.
@@ -49,6 +56,7 @@ impl<'a> LineReader<'a> {
         loop {
             let buffer = self.input.fill_buf()?;
             if buffer.is_empty() {
+                self.is_at_end = true;
                 return Ok(Some(self.line.as_slice()).filter(|line| !line.is_empty()));
             }
             let end = memchr2(b'\n', b'\r', buffer);

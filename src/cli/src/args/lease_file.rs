@@ -39,6 +39,7 @@ impl ColumnArgs {
         ReadOptions {
             columns: self.columns.clone().unwrap_or_default(),
             is_lenient,
+            allows_outage: false,
         }
     }
 

@@ -64,13 +64,14 @@ impl Header {
             is_unused(index) && known.any(|known| is_same_name(known, &names[*index]))
         };
         let qualifiers: Vec<_> = (0..names.len()).filter(is_qualifier).collect();
-        // Most of a row of Kafka comes after the labels that are used, and need not be read.
+        // Most of a row of Kafka comes after the labels that are used, and need not be read. One
+        // more label is enough to show that the used values are not cut off.
         if let Layout::Labelled { labels } = &mut layout {
             let used = Column::ALL
                 .into_iter()
                 .filter_map(|column| positions.of(column));
             let last_used = used.chain(qualifiers.last().copied()).max();
-            names.truncate(last_used.map_or(0, |last| last + 1));
+            names.truncate(last_used.map_or(0, |last| last + 2));
             labels.truncate(names.len());
         }
         let named = (0..names.len()).filter(|index| !names[*index].is_empty());
@@ -102,6 +103,22 @@ impl Header {
     pub(super) fn value<'a>(&self, fields: &'a Fields, column: Column) -> &'a str {
         let position = self.positions.of(column);
         position.map_or("", |index| fields.get(index))
+    }
+
+    /// Whether a row ends before the last column, so that its holder may be incomplete. In a
+    /// delimited row, the number of fields shows that.
+    pub(super) fn is_cut_off(&self, line: &Line, fields: &Fields) -> bool {
+        let last = self.len().saturating_sub(1);
+        fields.get(last).is_empty()
+            && match &self.layout {
+                Layout::Labelled { labels } => labels
+                    .last()
+                    .is_some_and(|label| !line.text.contains(label)),
+                Layout::Aligned { .. } => {
+                    !line.has_end && self.positions.of(Column::Holder) != Some(last)
+                }
+                Layout::Delimited { .. } | Layout::Drawn { .. } => false,
+            }
     }
 
     /// A hash of the fields of a row that have no meaning for us.

@@ -33,6 +33,8 @@ pub struct ReadOptions {
     pub columns: ColumnNames,
     /// Whether a listing that says that it lacks rows gives a warning instead of an error.
     pub is_lenient: bool,
+    /// Whether all partitions may lack a holder, as they can at some time of a history.
+    pub allows_outage: bool,
 }
 
 /// The leases of a listing. All of them are accepted and prolongable.
@@ -70,7 +72,8 @@ impl Listing {
             left_out,
             start_unit: rows.times.unit_of_starts(&rows.rows),
         };
-        if rows.rows.is_empty() {
+        let is_outage = options.allows_outage && !rows.vacant.is_empty();
+        if rows.rows.is_empty() && !is_outage {
             return Err(if left_out == LeftOut::default() {
                 ListingError::NoLeases
             } else {

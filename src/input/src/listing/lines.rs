@@ -18,6 +18,8 @@ pub(super) struct Line {
     pub number: u32,
     /// Bytes that are not UTF-8 are replaced, because they matter only in a column that is used.
     pub text: String,
+    /// Whether a line break follows, as it does in each file that a tool has written to its end.
+    pub has_end: bool,
 }
 
 impl Line {
@@ -166,6 +168,7 @@ impl<'a> Lines<'a> {
                 line.text.extend(chars.map(drawing_to_ascii));
             }
         }
+        line.has_end = !self.input.is_at_end();
         Ok(true)
     }
 }

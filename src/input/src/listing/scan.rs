@@ -111,15 +111,19 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Whether the current line is worth the time that it takes to look for a header in it.
+    /// Whether to look for a header in the current line, which is too slow for each row.
     fn may_be_header(&self, fit: &Fit) -> bool {
-        !matches!(fit, Fit::Row)
-            || self.value(Column::Holder).is_empty()
-            || (!is_number(self.value(Column::Partition))
-                && self
-                    .fields
-                    .iter()
-                    .any(|field| self.parser.is_holder_name(field)))
+        match fit {
+            Fit::Text => true,
+            // A row that has lost its last labels would pass for the first of another listing.
+            Fit::Misfit(_) => !self.header.is_labelled(),
+            Fit::Row => {
+                let mut fields = self.fields.iter();
+                self.value(Column::Holder).is_empty()
+                    || (!is_number(self.value(Column::Partition))
+                        && fields.any(|field| self.parser.is_holder_name(field)))
+            }
+        }
     }
 
     /// Continues with the header that `line` has. With labels, that line is also the first row.
@@ -146,14 +150,13 @@ impl Scanner<'_> {
                 return Ok(Fit::Misfit(why.to_owned()));
             }
         }
-        if self.header.is_labelled() && self.value(Column::Holder).is_empty() {
-            let label = self.header.name(Column::Holder).unwrap_or_default();
-            if self.value(Column::Partition).is_empty() {
-                return Ok(Fit::Text);
-            } else if !text.contains(label) {
-                let why = "it is cut off before the holder: export the listing again";
-                return Ok(Fit::Misfit(why.to_owned()));
-            }
+        let is_empty = |column| self.value(column).is_empty();
+        if self.header.is_labelled() && is_empty(Column::Partition) && is_empty(Column::Holder) {
+            return Ok(Fit::Text);
+        }
+        if self.header.is_cut_off(line, &self.fields) {
+            let why = "it is cut off before its last value: export the listing again";
+            return Ok(Fit::Misfit(why.to_owned()));
         }
         let found = self.fields.len();
         let mut extra = self.header.len()..found;

@@ -12,7 +12,7 @@ fn read(bytes: &[u8], columns: &ColumnNames) -> Result<Listing, ListingError> {
     let parts: Vec<_> = bytes.split(|byte| *byte == b'@').collect();
     let options = ReadOptions {
         columns: columns.clone(),
-        is_lenient: false,
+        ..ReadOptions::default()
     };
     Listing::read(&mut parts.join(&b"17000000"[..]).as_slice(), &options)
 }
@@ -768,6 +768,14 @@ fn errors_name_line_and_column() {
         (
             b"a,0,n\ntable,partition,holder\nx,0,n",
             "line 1, this row is above the header",
+        ),
+        (
+            b"Partition: 0 Leader: 101 Isr: 101\nPartition: 1 Leader: 10",
+            "line 2, it is cut off",
+        ),
+        (
+            b"NAME  HOLDER  AGE\nx     pod-1   1d\ny     po",
+            "line 3, it is cut off",
         ),
         (&[b'\n'; 100], "more than 99 lines above the header"),
         (b"1,0,a\n1,1", "line 2, expected 3 fields, found 2"),

@@ -136,6 +136,10 @@ impl<'a> Event<'a> {
     fn describe_change(&self) -> &'static str {
         let causes = ["grant", "publish", "deny", "remove"];
         match causes.map(|name| self.record.has_cause(name)) {
+            // No lease has ended before, as in a listing. Some partitions may have had none.
+            [true, true, false, false] if self.record.facts().ending.is_none() => {
+                "replaced or added"
+            }
             [true, _, false, false] => "replaced",
             [false, true, false, false] => "accepted",
             [false, false, true, false] => "marked to end",

@@ -109,8 +109,10 @@ impl<'a> Listings<'a> {
         thread::scope(|scope| {
             let start_reader = |first: usize| {
                 let (sender, receiver) = mpsc::sync_channel(0);
-                let mut files = self.files.iter().skip(first).step_by(readers);
-                scope.spawn(move || files.all(|file| sender.send(self.read_listing(file)).is_ok()));
+                let mut indexes = (first..self.files.len()).step_by(readers);
+                scope.spawn(move || {
+                    indexes.all(|index| sender.send(self.read_listing(index)).is_ok())
+                });
                 receiver
             };
             let receivers: Vec<_> = (0..readers).map(start_reader).collect();
@@ -121,10 +123,14 @@ impl<'a> Listings<'a> {
     }
 
     /// Returns the name of a file, and its listing.
-    fn read_listing(&self, file: &Path) -> Result<(String, Box<Listing>), CommandError> {
-        let input = Input::new(file.to_owned());
+    fn read_listing(&self, index: usize) -> Result<(String, Box<Listing>), CommandError> {
+        let input = Input::new(self.files[index].clone());
+        let options = ReadOptions {
+            allows_outage: index > 0,
+            ..self.options.clone()
+        };
         let name = input.name();
-        let listing = LeaseFile::read_listing(&mut input.open_limited()?, &self.options);
+        let listing = LeaseFile::read_listing(&mut input.open_limited()?, &options);
         let listing = listing.context(&name)?;
         Ok((name, listing))
     }
@@ -154,6 +160,11 @@ impl<'a> Listings<'a> {
         let mut changes: Vec<ChangeCounts> = Vec::new();
         for read in listings {
             let (name, listing) = read?;
+            if listing.summary().columns != how_read.columns {
+                output::warn(format_args!(
+                    "{name} has other columns than the first listing"
+                ));
+            }
             how_read.left_out += listing.summary().left_out;
             let new = series.add(&listing).context(&name)?;
             changes.push(importer.add_listing(name, &new.holders, &new.tables)?);
