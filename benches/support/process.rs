@@ -21,7 +21,8 @@ pub struct Cost {
 
 /// Runs a command until it ends. No other child may end meanwhile.
 pub fn measure(command: &mut Command) -> Cost {
-    eprintln!("{command:?}");
+    // A command can have more than a thousand files.
+    eprintln!("{:.300}", format!("{command:?}"));
     let seconds_before = children_seconds();
     let written_before = written_bytes();
     let start = Instant::now();
