@@ -123,7 +123,9 @@ fn stored_history_has_the_leases_of_each_listing() {
         for index in 0..16 {
             change_randomly(&mut cluster, &mut random);
             if (6..9).contains(&index) {
-                cluster.values_mut().for_each(|holder| *holder = None);
+                for holder in cluster.values_mut() {
+                    *holder = None;
+                }
             }
             listings.push(shuffled_csv(&cluster, &mut random));
             states.push(cluster.values().flatten().cloned().collect::<Vec<_>>());
