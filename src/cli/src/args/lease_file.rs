@@ -9,12 +9,12 @@ use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_input::json_lines;
-use leasehold_input::lease_file::LeaseFile;
+use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
 use leasehold_input::listing::{ColumnNames, Listing, ReadOptions};
 use leasehold_metadata::catalog::assumed_ages::{AssumedAges, DEFAULT_AGE};
 use leasehold_text::duration::short_duration;
 
-use crate::args::input_file::refuse_delta_or_backup;
+use crate::args::input_file::{Input, refuse_delta_or_backup};
 use crate::args::usage::describe_source;
 use crate::output::{CommandError, Context, counted, warn};
 
@@ -41,6 +41,16 @@ impl ColumnArgs {
             is_lenient,
             allows_outage: false,
         }
+    }
+
+    /// Opens and reads a file of any form.
+    pub(crate) fn read_input(
+        &self,
+        input: &Input,
+        is_lenient: bool,
+    ) -> Result<LeaseFile, CommandError> {
+        let mut file = input.open_limited()?;
+        self.read(&input.name(), &mut file, MAX_FILE_BYTES, is_lenient)
     }
 
     /// Reads the file `name` from `input`. If it is binary, it may have `max_binary_bytes`.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_input::lease_file::{LeaseFile, MAX_FILE_BYTES};
+use leasehold_input::lease_file::LeaseFile;
 use leasehold_metadata::records::capacity::check_name_bytes;
 
 use crate::args::files::NamedFiles;
@@ -84,12 +84,7 @@ fn read_leases(
     is_lenient: bool,
 ) -> Result<LeaseBatch, CommandError> {
     let name = input.name();
-    let file = columns.read(
-        &name,
-        &mut input.open_limited()?,
-        MAX_FILE_BYTES,
-        is_lenient,
-    )?;
+    let file = columns.read_input(input, is_lenient)?;
     age.warn_if_unused(match &file {
         LeaseFile::Listing(listing) => listing.assumed_ages(age.max_age()),
         _ => None,

@@ -21,7 +21,7 @@ use crate::listing::rows::{Keys, table_id};
 pub struct ListingChanges {
     /// The new holder of each partition that has another one. `None` if it has none any more.
     pub holders: BTreeMap<GroupId, Option<Incarnation>>,
-    /// Those tables of these partitions that only one of the two listings has.
+    /// The tables with changed partitions that only one of the two listings has.
     pub tables: TableChanges,
 }
 

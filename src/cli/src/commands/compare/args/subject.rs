@@ -15,7 +15,6 @@ use leasehold_format::codec;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_input::json_lines::MAX_LEASES;
-use leasehold_input::lease_file::MAX_FILE_BYTES;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
@@ -352,12 +351,7 @@ fn read_file(
             "{name} is not a file: to measure a running cluster, use --url"
         )));
     }
-    let file = columns.read(
-        &name,
-        &mut input.open_limited()?,
-        MAX_FILE_BYTES,
-        is_lenient,
-    )?;
+    let file = columns.read_input(input, is_lenient)?;
     let subject = Subject::from_file(&name, file)?;
     for warning in subject.warnings() {
         warn(warning);
