@@ -84,6 +84,29 @@ fn restart_of_a_broker_shows_in_the_import_and_in_the_sizes() {
     assert!(stdout_of(path, 0, "verify").contains("no damage"));
 }
 
+#[test]
+fn imported_renewals_cost_what_those_of_our_driver_do() {
+    let (folder, import) = with_listings(&[KAFKA[0], KAFKA[0]]);
+    let path = folder.path();
+    stdout_of(path, 0, &format!("{import} --every 10m"));
+    stdout_of(path, 0, "run --for 10m --speed max --listen 127.0.0.1:0");
+    let records = size_records(path);
+    let (imported, simulated) = (&records[40..240], &records[records.len() - 200..]);
+    for (figure, tolerance) in [
+        ("/stored_bytes", 0.03),
+        ("/naive_bytes", 0.0),
+        ("/formats/compact/bytes", 0.01),
+        ("/formats/columnar/bytes", 0.01),
+    ] {
+        let [imported, simulated] = [imported, simulated].map(|records| {
+            let values = records.iter().map(|record| record.pointer(figure).unwrap());
+            values.map(|value| value.as_f64().unwrap()).sum::<f64>()
+        });
+        let error = (imported / simulated - 1.0).abs();
+        assert!(error <= tolerance, "{figure}: {imported} and {simulated}");
+    }
+}
+
 /// The holder of each partition, by table and partition. The name of a holder begins with those of
 /// its partition, so that a stored lease shows which one it is.
 type Cluster = BTreeMap<(u64, u64), Option<String>>;

@@ -190,6 +190,21 @@ fn sizes_with_deltas_and_assumed_ages_are_kept() {
 }
 
 #[test]
+fn history_of_listings_is_kept() {
+    let (_, restored) = Restored::of_each_release("history").next().unwrap();
+    restored.succeed("verify --data d");
+    let report = restored.ask("sizes --by 1h");
+    for (pointer, expected) in restored.expected.as_object().unwrap() {
+        assert_eq!(report.pointer(pointer), Some(expected), "{pointer}");
+    }
+    let text = restored.succeed("sizes --data d");
+    assert!(text.contains("4 listings, taken 10s apart"), "{text}");
+    let messages = restored.succeed(&format!("{RUN} --for 1m"));
+    assert!(messages.contains("39 of 39 partitions"), "{messages}");
+    restored.succeed("verify --data d");
+}
+
+#[test]
 fn earlier_sizes_with_deltas_are_known_only_where_deltas_were_stored() {
     for (_, restored) in Restored::of_each_release("deltas") {
         let summary = &restored.ask("sizes --by 1h")["summary"];
