@@ -87,12 +87,18 @@ fn counted(nodes: &[Node]) -> u64 {
 /// Starts a remote node, a local one, and one with version 0. Returns when all are connected, and
 /// all leases are held.
 fn start_nodes(instance: &Instance) -> [Node; 3] {
-    let nodes = [
-        ("node1", &["--host", "far"][..]),
-        ("node2", &[]),
-        ("node3", &["--host", "far", "--exchange-version", "0"]),
-    ];
-    let nodes = nodes.map(|(name, flags)| Node::start(instance, name, flags));
+    // A node with version 0 never reports that it is ready for a move, so it gets no leases for
+    // balance. It has to be there when the first ones are granted.
+    let node3 = Node::start(
+        instance,
+        "node3",
+        &["--host", "far", "--exchange-version", "0"],
+    );
+    instance.until("node3 is connected", |status| {
+        status.nodes.iter().any(|node| node.id.is_some())
+    });
+    let node1 = Node::start(instance, "node1", &["--host", "far"]);
+    let nodes = [node1, Node::start(instance, "node2", &[]), node3];
     instance.until("all nodes are connected", |status| {
         let connected = status.nodes.iter().filter(|node| node.id.is_some());
         connected.count() == nodes.len() && are_leases_held(status)
