@@ -35,6 +35,10 @@ fn text_of(browser: &Browser, id: &str) -> String {
 fn open_map(browser: &Browser) {
     // The panel is open while the first leases are granted, and a click would then close it.
     browser.wait("!document.getElementById('partitions').open");
+    // The list of peers is filled when it comes into view. That moves the panel, so a click at the
+    // same moment would miss it.
+    browser.value("document.getElementById('partitions').scrollIntoView()");
+    wait_for_text(browser, "peers-now", "connected$");
     browser.click("summary");
     browser.wait("map.style.width");
 }
@@ -320,9 +324,12 @@ fn page_hides_failed_requests_but_not_its_own_errors() {
         ));
     };
     let wait_for_errors = |count: usize, function: &str| {
-        browser.wait(&format!(
-            "uncaught.filter((stack) => stack.includes('{function}')).length >= {count}"
-        ));
+        // After a slow response, the page pauses for up to 50 s, so each error gets its own wait.
+        for errors in 1..=count {
+            browser.wait(&format!(
+                "uncaught.filter((stack) => stack.includes('{function}')).length >= {errors}"
+            ));
+        }
     };
     // The second error shows that the requests go on after the first one.
     respond("v1/status", "{}");
