@@ -112,13 +112,28 @@ fn typing_all_defaults_changes_no_result() {
     }
 }
 
+/// Splits the flags in two by each bit of their indexes. For any two flags, one of these halves
+/// has the first but not the second.
+fn halves(flags: &[String]) -> Vec<String> {
+    let mut halves = Vec::new();
+    for bit in 0..flags.len().next_power_of_two().ilog2() {
+        let mut pair = [Vec::new(), Vec::new()];
+        for (index, flag) in flags.iter().enumerate() {
+            pair[(index >> bit) & 1].push(flag.as_str());
+        }
+        halves.extend(pair.map(|half| half.join(" ")));
+    }
+    halves
+}
+
+/// A typed flag could change the default of another one, which does not show if both are typed.
 #[test]
 #[ignore = "slow"]
-fn typing_one_default_changes_no_result() {
+fn typing_some_defaults_changes_no_result() {
     for command in COMMANDS {
         let expected = results(command);
-        for flag in stated_defaults(command) {
-            let typed = format!("{command} {flag}");
+        for flags in halves(&stated_defaults(command)) {
+            let typed = format!("{command} {flags}");
             assert_eq!(results(&typed), expected, "{typed}");
         }
     }

@@ -38,9 +38,13 @@ impl Browser {
         };
         let url = format!("http://127.0.0.1:{port}/session");
         let options = json!({
-            // Containers run as root, which gets no sandbox, and often have no /dev/shm.
-            "args": ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu",
-                     "--window-size=1440,900"],
+            "args": [
+                "--headless=new", "--disable-gpu", "--window-size=1440,900",
+                // Containers run as root, which gets no sandbox, and often have no /dev/shm.
+                "--no-sandbox", "--disable-dev-shm-usage",
+                // Loading the pop-ups of the address bar almost doubles the CPU time of a start.
+                "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
+            ],
         });
         let capabilities = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": options,
