@@ -64,7 +64,6 @@ jobs:
       # Most tests of the whole program start a driver and nodes without tokens, which works only on Linux.
       - run: cargo test --locked --no-fail-fast --workspace --exclude leasehold
 
-  # .ci/run makes these checks too, but it reports them last.
   targets:
     name: Check ${{ matrix.checks }}
     runs-on: ubuntu-24.04
