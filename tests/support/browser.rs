@@ -42,7 +42,7 @@ impl Browser {
                 "--headless=new", "--disable-gpu", "--window-size=1440,900",
                 // Containers run as root, which gets no sandbox, and often have no /dev/shm.
                 "--no-sandbox", "--disable-dev-shm-usage",
-                // Loading the pop-ups of the address bar almost doubles the CPU time of a start.
+                // Loading the pop-ups of the address bar doubles the CPU time of a start.
                 "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
             ],
         });
