@@ -1,5 +1,5 @@
-//! Finds the two ways in which valid bytes of `compact-v1` can leave open which leases were
-//! written: a packed number with several readings, and a batch that is cut off after its tables.
+//! Finds the two ways in which valid bytes of `compact-v1` can be ambiguous: a packed number with
+//! several readings, and a batch that is cut off after its tables.
 
 use crate::codec::format::{MAX_PACKED, PACKED_SHIFT};
 use crate::model::dictionary::Dictionary;

@@ -64,8 +64,8 @@ pub fn encode(format: Format, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError
 /// Decodes a batch in any format.
 ///
 /// # Errors
-/// If the bytes are not a valid batch, or leave open which leases were written (see
-/// [`decode_lenient`]). The error names the offset and the field:
+/// If the bytes are not a valid batch, or are ambiguous (see [`decode_lenient`]). The error names
+/// the offset and the field:
 ///
 /// ```
 /// let error = leasehold_format::decode(b"\x02\xef\xbe\x43").unwrap_err();
@@ -81,7 +81,7 @@ pub fn decode_with(bytes: &[u8], limits: DecodeLimits) -> Result<Decoded, Decode
 }
 
 /// Like [`decode_as`], or like [`decode`] without a `format`, but also accepts `compact-v1` bytes
-/// that leave open which leases were written. [`Decoded::doubt`] then says what is uncertain:
+/// that are ambiguous. [`Decoded::doubt`] then says what is uncertain:
 ///
 /// * With more than 8 node ids under at most 8 names, a lease with a candidate can have several
 ///   readings. It gets the holder and the candidate that Ignite reads, which can be wrong.

@@ -21,19 +21,23 @@ use crate::model::row::Row;
 /// One change of the format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LayoutStep {
-    /// A group id is two numbers instead of a serialized Java object.
+    /// A group id is two numbers instead of a serialized Java object. Without this step, each lease
+    /// has the whole object, even if other steps make it redundant.
     PlainGroupIds,
-    /// Numbers have a variable length.
+    /// Numbers have a variable length. Without this step, a number takes 4 bytes, a physical time
+    /// 6, and a logical time 2.
     Varints,
-    /// Names and ids of nodes are written once. Leases refer to them by index.
+    /// Names and ids of nodes are written once. Leases refer to them by index. Without this step,
+    /// each lease has the names, and the id as 36 characters.
     Dictionary,
     /// An expiration is the time since the earliest one, and a start the time until the expiration.
     TimeDifferences,
-    /// The most frequent expiration is written once.
+    /// The most frequent expiration is written once, and a flag marks the leases with another one.
     CommonExpiration,
-    /// The logical part of an expiration is left out if it is 0.
+    /// The logical part of an expiration is left out if it is 0. A flag says whether it follows.
     NoLogicalPart,
-    /// The booleans of a lease share one byte.
+    /// The booleans of a lease share one byte. Without this step, each takes a byte, and −1 stands
+    /// for a missing candidate.
     FlagsByte,
     /// The position of a lease gives its partition. A partition without a lease takes one byte.
     PartitionsByPosition,

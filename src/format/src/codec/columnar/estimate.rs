@@ -1,7 +1,8 @@
 //! Estimates from samples, with which the encoder chooses a layout without writing all of them.
 //!
-//! A wrong estimate makes a batch larger, never invalid. All arithmetic is in integers, so that the
-//! choices are the same on every machine.
+//! A wrong estimate makes a batch larger, never invalid. That happens above all with hundreds of
+//! different candidates. All arithmetic is in integers, so that the choices are the same on every
+//! machine.
 
 use crate::codec::bits::bit_length;
 use crate::codec::columnar::MAX_START_OFFSET;
