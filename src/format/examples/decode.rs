@@ -8,8 +8,7 @@ use std::io::{self, Write};
 
 use leasehold_format::{Format, decode, encode};
 
-/// All leases of a cluster, in the format `compact-v2`, a proposed fix of Ignite's. Replace it by a
-/// dump of your own cluster.
+/// All leases of a cluster, in the format `compact-v2`. Replace it by a dump of your own cluster.
 const DUMP: &[u8] = include_bytes!("../samples/restart-storm.bin");
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {

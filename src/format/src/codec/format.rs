@@ -49,8 +49,8 @@ pub enum Format {
     CompactV1TablesOnly,
     /// Leases grouped by table, with a dictionary of nodes, as Ignite 3.1 writes them.
     CompactV1,
-    /// `compact-v1` that also supports more than 8 node ids under at most 8 names. It is the
-    /// proposal of pull request 7769 for IGNITE-28013, and in no release of Ignite.
+    /// `compact-v1` that also supports more than 8 node ids under at most 8 names. Ignite's main
+    /// branch has had it since 2026-04-08 (IGNITE-28013), but no release has it yet.
     CompactV2,
     /// One column per field with an entropy coder.
     Columnar,

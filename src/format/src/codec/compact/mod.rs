@@ -1,6 +1,6 @@
-//! `compact-v1`, the format of Ignite 3, and `compact-v2`, a proposed fix of it. Leases are grouped
-//! by table and zone, with a dictionary of nodes, and with differences instead of complete
-//! timestamps.
+//! `compact-v1`, the format of Ignite 3, and `compact-v2`, a fix that Ignite has not released yet.
+//! Leases are grouped by table and zone, with a dictionary of nodes, and with differences instead
+//! of complete timestamps.
 //!
 //! An *object* is a table or a zone. It has one *element* for each partition, which is either a
 //! lease or a gap. With few nodes, the indexes of holder and candidate are *packed* into one
