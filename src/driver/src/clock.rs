@@ -6,7 +6,7 @@
 //! driver's clock with the clock on which its leases expire. If it has no valid leases, it compares
 //! the driver's clock with that of its own machine. A driver's clock is **wrong** if more than half
 //! of its nodes find a difference above the maximum skew. Such a driver does not become active, so
-//! it stores no wrong time.
+//! it stores no wrong time. However, a node can't detect an error below its network delay.
 //!
 //! Cluster time never goes back, because fencing tokens must grow. It can therefore be ahead of all
 //! machines, for example after `leasehold run --speed max`. It is behind them if their clocks were

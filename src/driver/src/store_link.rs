@@ -11,7 +11,8 @@
 //!
 //! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
 //! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So
-//! a request that was sent twice is repeated until the store commits it or reports a conflict.
+//! a request that was sent twice is repeated until the store commits it or reports a conflict. The
+//! driver gives up a batch only if the store has refused its only copy, or if it is too large.
 //!
 //! While there is no reply at all, the pauses between the copies grow, because the store may still
 //! be working on the request. A request that has failed is repeated without that back-off.

@@ -1,4 +1,9 @@
 //! Keeps a node's estimates of the drivers' clocks up to date, and notices pauses and freezes.
+//!
+//! Cluster time stands still while the active driver is frozen. A node that has counted on
+//! meanwhile follows the driver's clock back, and keeps its leases. Its timestamps never go back,
+//! so an expiration with which it is done stays in the past. If the node has lost the connection,
+//! it can't tell the freeze from a clock that was set back, and starts again without leases.
 
 use std::time::Duration;
 

@@ -1,6 +1,12 @@
 //! [`SizeRecord`]: how many bytes one stored batch took, and why it was written. `write.rs` stores
 //! it in the transaction of its batch. `record_layout.rs` has its bytes.
 //!
+//! A size record is more than statistics, and must not be left out. All batches reuse the same few
+//! keys, and a restored store also reuses revisions, so only the size record identifies a batch:
+//! its key has the time of that batch. It stops a repeated request, shows that the previous batch
+//! is not lost (`commit.rs`), and lets the driver recognise its own write. It also turns the time
+//! of the retention into a revision.
+//!
 //! In the names of the fields, *record* alone is the encoded batch (a snapshot or a delta), and
 //! *bookkeeping* is everything else that the cluster stores.
 
