@@ -1,6 +1,17 @@
 //! Computes from the settings of a scenario how large a fault can be without interrupting any
 //! partition. A fault within these [`Tolerances`] is a *small fault*. The swarm draws faults just
 //! below these limits, and the checker verifies that they do no harm.
+//!
+//! That check is skipped in the model `ignite-3`, with faults of clocks, and if the store or the
+//! network is slow. With the default timings, the limits are:
+//!
+//! | fault | small up to |
+//! |---|---:|
+//! | The active driver pauses or the store stalls, in a cluster with one driver. | 2.4 s |
+//! | The active driver pauses or the store stalls, in a cluster with a standby. | 0.4 s |
+//! | A standby pauses. | 3.7 s |
+//! | The packets of a node are held back. | 0.7 s |
+//! | Each packet from and to a node is delayed. | 0.8 s |
 
 use std::time::Duration;
 
@@ -116,7 +127,7 @@ mod tests {
         assert_eq!(stall_ms("store-latency = '1s'"), 0);
     }
 
-    /// `docs/SIMULATION.md` has these limits.
+    /// The comment at the top of this file has these limits.
     #[test]
     fn default_cluster_has_the_documented_limits() {
         let tolerances = Tolerances::of(&Scenario::default());

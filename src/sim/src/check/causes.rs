@@ -4,7 +4,8 @@
 //! Any batch can be the largest of a range, so the events of each size record are checked. The
 //! truth comes from the stored batches and from the simulation's own events, and never from what a
 //! driver believes. A reason counts as true if it has applied at any time of the run, because a
-//! lease can be replaced long after it has ended.
+//! lease can be replaced long after it has ended. Any fault excuses an event that calls a node
+//! down.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,8 @@
 //!
 //! Drivers count only while they are active, and can't tell a node that is down from one that is
 //! cut off. So the check can't know the exact count, and keeps two bounds for each node: the time
-//! that the drivers must have counted, and the time that they can have counted.
+//! that the drivers must have counted, and the time that they can have counted. The stored
+//! downtime must never be too high, because it decides when the node is replaced.
 
 use std::time::Duration;
 

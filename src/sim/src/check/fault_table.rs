@@ -2,8 +2,8 @@
 //!
 //! `FaultModel` turns the start and the end of each injected fault into a [`FaultEvent`]. The table
 //! in this file gives that event a budget, and says whether it may interrupt partitions that are
-//! being served. `budgets.rs` has the formula of each budget, and docs/SIMULATION.md shows the
-//! table with the default values.
+//! being served. `budgets.rs` has the formula of each budget, and `fault_table.md` shows the table
+//! with the default values.
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ pub(crate) struct Tolerance {
 
 impl FaultEvent {
     /// Looks up the budget of this event, and whether it may interrupt partitions. A test compares
-    /// the result with the table in docs/SIMULATION.md.
+    /// the result with the table in `fault_table.md`.
     pub(crate) fn tolerance(self, budgets: &Budgets) -> Tolerance {
         use Effect::{Delays, Interrupts};
 
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn table_of_the_documentation_is_that_of_the_check() {
-        let document = include_str!("../../../../docs/SIMULATION.md");
+        let document = include_str!("fault_table.md");
         let budgets = Budgets::of(&Scenario::default());
         for event in FaultEvent::VARIANTS {
             let Tolerance { budget, effect } = event.tolerance(&budgets);

@@ -2,7 +2,7 @@
 //!
 //! The driver adds this number up from the reports of the nodes, so it is always a little out of
 //! date. The checker periodically compares it with the number of partitions that the simulated
-//! nodes really serve, and allows for that delay.
+//! nodes really serve, and allows for that delay, which is about 7 s with the default timings.
 
 use std::time::Duration;
 

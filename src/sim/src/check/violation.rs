@@ -3,6 +3,19 @@
 //! Each check returns a `CheckResult`. The checker adds the time to the first failure of a run, and
 //! so turns it into the [`Violation`] that the user sees. To add an invariant, add an entry to
 //! `invariants!`. Its name and its rule are printed in reports.
+//!
+//! [`Invariant::exemption`] says which invariants don't apply to the model `ignite-3`. Some rules
+//! also have exceptions that their texts leave out:
+//!
+//! * `legal-prolongation` allows the renewal for a stopping node only while the driver waits for
+//!   lost leases. In the model `ignite-3`, a driver may renew a lease up to `max-skew` after its
+//!   expiration.
+//! * `renewed-in-time`, `drains-end` and `even-shares` apply only while there is no fault, and
+//!   `even-shares` only if each node has a replica of every partition.
+//! * `quiet` allows leases to move during any fault. It allows a takeover unless the fault is small
+//!   (see `single_fault.rs`).
+//! * `commands-kept` allows the loss of tables and settings that no driver can repair after a
+//!   restore.
 
 use std::cell::Cell;
 use std::fmt;

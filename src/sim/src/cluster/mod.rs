@@ -46,6 +46,28 @@
 //! * The *catalog* is the cluster record (tables, members and settings), together with the replicas
 //!   that follow from it.
 //! * A *continued run* is a `leasehold run` that starts on the store of an earlier one.
+//!
+//! # Simplifications
+//!
+//! docs/SIMULATION.md has the main limits of the model. These are the smaller ones:
+//!
+//! * A replica has no data, so it just waits for a random time before it serves. A prepared
+//!   successor serves at once.
+//! * Nodes always know their cluster's id, and a driver that halts always starts again after 2 s.
+//! * After a fault, a connection can stay broken until it times out, which the checker allows for.
+//!
+//! The model `ignite-3` has further simplifications:
+//!
+//! * Drivers learn which nodes are up from the store. While that stream is cut, they keep renewing
+//!   the leases of crashed nodes.
+//! * Each driver runs on a voter of the store, by default one of the first nodes. It crashes and
+//!   pauses with that node, but has its own links and clock.
+//! * The store answers nothing while it lacks a majority of its voters. A slow or lossy link does
+//!   not cost a vote.
+//! * No node serves while the store elects a leader, and the drivers don't record this as an
+//!   outage.
+//! * Among the replicas of a partition, a random one wins the election. No election ends in a tie.
+//! * The small extra key that Ignite stores with each write is left out.
 
 #![deny(clippy::disallowed_types)]
 
