@@ -153,8 +153,10 @@ fn measured_outages_are_in_the_forecast_ranges() {
     let score = format!("{agreeing} of {all} ");
     println!("{table}{score}trials agree");
     assert!(10 * agreeing >= 9 * all);
+    let results = fs::read_to_string(recorded_file("README.md")).unwrap();
+    assert!(results.contains(&table));
     let planning = fs::read_to_string("docs/PLANNING.md").unwrap();
-    assert!(planning.contains(&table) && planning.contains(&score));
+    assert!(planning.contains(&score));
     let known = format!("we already knew {known_to_the_model} of the measurements");
     assert!(planning.contains(&known));
 }

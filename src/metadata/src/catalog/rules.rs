@@ -4,7 +4,7 @@
 //! are `WorldRules` in `leasehold-scenario` and `ForecastRules` in `leasehold-sim`.
 //!
 //! The rules of Apache Ignite 3.1.0 are those of its classes `LeaseUpdater`, `LeaseNegotiator` and
-//! `LeaseTracker`. docs/PLANNING.md compares them with measurements.
+//! `LeaseTracker`. `tests/data/ignite/cluster/README.md` compares them with measurements.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ pub struct Rules {
     /// that leave no time for a takeover are refused.
     pub restricts_timings: bool,
     /// A write contains the previous batch as its condition, and each tick during a pending write
-    /// sends another one.
+    /// sends another one. Ignite stopped sending these after 3.1.0, with IGNITE-28395.
     pub sends_previous_batch: bool,
     /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names
     /// (IGNITE-28013). Simulated nodes do not, so reports [count these batches](Self::misreads).

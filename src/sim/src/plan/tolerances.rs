@@ -2,6 +2,9 @@
 //!
 //! For each [`Cause`], such as the latency of the store, a binary search simulates a small cluster
 //! with larger and smaller values. The result is a [`Tolerance`].
+//!
+//! No new leases are granted in these simulations. For message loss, the tolerance is the lowest
+//! rate that causes a lapse in three of five simulated hours.
 
 use std::time::Duration;
 
