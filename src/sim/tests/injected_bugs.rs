@@ -4,8 +4,12 @@
 //! The list of faults that exposes the bug, its *schedule*, must shrink to at most 10 operations.
 //! And the bug must also be found in a cluster of 30 nodes.
 //!
+//! To add a bug, list it in the crate `injected-bugs`, and put it into the protocol with `inject!`.
+//! If it needs a special condition, give it a scenario in [`scenario_of`].
+//!
 //! `cargo test --test injected_bugs -- --include-ignored --nocapture` prints a table of the
 //! results. With `LEASEHOLD_WRITE_GOLDEN=1`, it also saves them for the next run: see [`Hint`].
+//! With hints that are out of date, the test takes about twice as long.
 
 // Bugs can't be enabled in a release build.
 #![cfg(debug_assertions)]

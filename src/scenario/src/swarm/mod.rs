@@ -4,11 +4,28 @@
 //!
 //! Most bugs need several faults within seconds. So most operations belong to a **burst**, which
 //! begins at a time or at an event of the protocol. Each seed also has one or two
-//! [incidents](crate::incident). Some seeds have only one incident, such as an everyday fault or a
-//! new generation. In one seed of three, a node joins before most faults.
+//! [incidents](crate::incident). Overlapping faults have a large budget, which could hide a slow
+//! recovery. So some seeds have only one incident, such as an everyday fault or a new generation.
+//! In one seed of three, a node joins before most faults.
 //!
 //! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find
 //! more than tests that have them all.
+//!
+//! No seed of the default `leasehold check` reaches these cases, which have tests of their own:
+//!
+//! * Features: the model `ignite-3`, balancing by load, client requests, a program that confirms
+//!   that it is ready for a lease, and the commands to release a lease or to change the format.
+//! * Nodes and drivers: clocks beyond `max-skew`, meeting another cluster or generation, and an
+//!   outage while no driver is active. No node is dismissed or refused, returns in another
+//!   availability zone, or loses its leases through silence before it counts as down.
+//! * The store: a quota, a store that clusters share, a batch or a table that is too large, and a
+//!   batch that `compact-v1` can't represent.
+//! * Stored data: data of an incompatible version, most kinds of damage, a long history of size
+//!   records, and stored speed measurements.
+//! * The cluster record: a record that can't be parsed, a change whose outcome stays unknown, and
+//!   merging two versions that list different nodes.
+//! * The exchange: chunks, compressed packets, invalid packets with a correct checksum, and peers
+//!   without a common version.
 
 mod operation;
 mod schedule;
