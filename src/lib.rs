@@ -26,11 +26,12 @@
 //! | `tls` | TLS for the HTTP API and between drivers and nodes. Includes `node` | a C compiler |
 //! | `etcd` | leases stored in etcd. Includes `program` | `protoc` |
 //!
-//! The formats need no feature. In a program of your own, choose only what it uses:
+//! The formats need no feature. In a program of your own, choose only what it uses. Here, `path`
+//! leads to your clone of the repository:
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { version = "0.1", default-features = false, features = ["node"] }
+//! leasehold = { path = "../leasehold", default-features = false, features = ["node"] }
 //! ```
 //!
 //! # First steps

@@ -1,10 +1,11 @@
 //! Measures a format of your own beside leasehold's formats. Here that format is JSON.
 //!
 //! Run it with `cargo run --release --example codec`. To measure other leases, add the name of a
-//! workload such as `month`, or of a file. In your own project, it needs these dependencies:
+//! workload such as `month`, or of a file. In your own project, it needs these dependencies, where
+//! `path` leads to your clone of this repository:
 //!
 //! ```toml
-//! leasehold = { version = "0.1", default-features = false, features = ["compare"] }
+//! leasehold = { path = "../leasehold", default-features = false, features = ["compare"] }
 //! serde_json = "1"
 //! ```
 
