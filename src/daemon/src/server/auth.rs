@@ -5,7 +5,8 @@
 //!   give the role.
 //! * A server without credentials listens on a loopback address only. For a simulation, each client
 //!   is an administrator. A driver or a node gives the role `node` to its own user, and shows only
-//!   its health and its metrics to other users. The client of a proxy is never its own user.
+//!   its health and its metrics to other users. A request that shows signs of a proxy never counts
+//!   as one of its own user, but not every proxy shows such signs (see `origin.rs`).
 //! * Pages of other origins can't call routes that need more than a reader: a browser sends its
 //!   certificate for them too.
 //! * A server without credentials accepts only `localhost` and IP addresses as host. Otherwise a

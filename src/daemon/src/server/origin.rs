@@ -1,5 +1,9 @@
 //! What the headers of a request say about where it comes from: a web page, a proxy or this
 //! machine. [`auth`](super::auth) decides what follows from that.
+//!
+//! A proxy need not show any sign. By default, nginx adds no header, and it uses HTTP/1.0 only
+//! before version 1.29.7. A request through a later nginx therefore looks like a direct one from
+//! the user who runs nginx, so a server behind a proxy needs token files.
 
 use std::net::IpAddr;
 
@@ -23,8 +27,8 @@ const PROXY_HEADERS: [&str; 6] = [
 /// The dashboard sends this header with each request.
 const PAGE_HEADER: &str = "leasehold-page";
 
-/// Whether a request shows signs of a reverse proxy. Unless it is configured otherwise, nginx adds
-/// no header, but uses HTTP/1.0, which today's direct clients don't.
+/// Whether a request shows signs of a reverse proxy: one of the [`PROXY_HEADERS`], or HTTP/1.0,
+/// which today's direct clients don't use.
 pub(super) fn is_forwarded(request: &Request) -> bool {
     let headers = request.headers();
     request.version() < Version::HTTP_11
