@@ -1,6 +1,10 @@
 //! [`ListImporter`] imports the leases of any system, such as a CSV file, or the history that
 //! successive listings show. They become a simulated cluster with leasehold's own driver, because a
 //! list says nothing about the driver that gave them.
+//!
+//! A history begins one lease interval before the median expiration of the first listing, but not
+//! before its latest start. If the listing has no times, it begins at the fixed time that the crate
+//! `input` assumes, 2026-03-20 09:46:40 UTC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,14 @@
 //!
 //! Sizes are exact, so each change of a size is *real*. Of a time, the fastest round counts,
 //! because other load only ever adds time. Its change is real only if it exceeds the *noise*.
+//!
+//! Up to five new processes measure again while a time is more than 2 % above the baseline, or
+//! while they could remove a doubt. The idle process with the lowest sum of time and noise counts.
+//! A time passes if both its fastest round and its lowest median are within the limit.
+//!
+//! A growth is believed only if three processes have measured it on an idle machine, and if it
+//! shows in the median too. It must also exceed what programs on other cores can add through the
+//! shared caches. `reading.rs` estimates that amount, and the noise.
 
 use leasehold_metadata::reports::gate::Threshold;
 use leasehold_text::numbers::{growth, percent};

@@ -3,6 +3,10 @@
 //! Most totals have no holder, and so are no leases anyway. But `Total,30,3` could be partition 30
 //! of the table `Total` on node 3. Such rows are judged after all others have been read, so that
 //! the order of the rows does not matter.
+//!
+//! Such a row is a lease if its table has other leases. Otherwise it is a total if all holders have
+//! names instead of numbers, or if 30 is the count or the sum of the partitions. If neither holds,
+//! it is an error.
 
 use crate::listing::columns::Column;
 use crate::listing::error::ListingError;
