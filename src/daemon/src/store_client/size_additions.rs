@@ -1,5 +1,9 @@
 //! The parts of a batch's size record that the driver does not know. The store client collects them
 //! in the event loop, and adds them just before the write.
+//!
+//! The times of commits are stored about once a minute, and above `--speed 25` at least every 10
+//! minutes of cluster time. Up to that speed, a commit is also stored with the next batch if it
+//! took twice as long as any before it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! The page of `sizes --html`: the largest batches, the outages, and charts of the sizes and the
 //! commits over time. It has no script, so a tooltip shows the figures of a bucket.
+//!
+//! Merged sizes can't be shown in buckets of less than 10 minutes. Such wider buckets get another
+//! colour, and their stored bytes are scaled to the width of the others.
 
 use std::time::Duration;
 

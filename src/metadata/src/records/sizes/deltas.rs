@@ -3,6 +3,9 @@
 //! Neither a delta nor the moment of a snapshot depends on the format. So a size record only needs
 //! the [`DeltaPosition`] of its batch, from which its size with deltas follows for each format. A
 //! cluster that really stores deltas needs not even that, as long as it keeps its format.
+//!
+//! The snapshot that a change of the format needs does not count. After the next restart, the later
+//! snapshots can therefore be out of step by one.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::delta::DeltaLog;

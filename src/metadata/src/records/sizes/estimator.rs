@@ -3,6 +3,10 @@
 //! A size record compares the formats, although its batch is stored in only one of them. So the
 //! process that executes the writes estimates the other sizes from *samples*, a few batches that it
 //! really encodes.
+//!
+//! While each batch changes at least [`MIN_BULK_CHANGES`] leases, a new sample is taken only once
+//! half of the leases have changed. A sample takes about as long as encoding two snapshots, and the
+//! time of a commit leaves that delay out.
 
 use std::time::Duration;
 
