@@ -3,6 +3,15 @@
 //!
 //! A driver that does not compact can't ask etcd whether something else does. So the
 //! [`CompactionMonitor`] observes the compacted revision and the size of the database.
+//!
+//! It warns in these cases:
+//!
+//! * etcd has batches that are older than `retain`, and the driver has seen no compaction for two
+//!   hours. With the setting `auto`, it waits only one minute for the first compaction.
+//! * Since the last compaction, etcd has used up a quarter of the room that was left below its
+//!   quota.
+//! * More than three quarters of the quota are in use.
+//! * The setting is `driver`, but etcd does not let the user compact.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};

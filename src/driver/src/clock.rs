@@ -13,6 +13,19 @@
 //! set forwards under an active driver. In both cases, a driver whose machine agrees with the
 //! machines of the nodes adds the difference to its clock. That difference is called the
 //! **correction**.
+//!
+//! Changes of the clocks have these effects, with the default timings:
+//!
+//! * If all wall clocks are changed together, cluster time continues, because a driver reads its
+//!   wall clock only at its start. A driver that starts later learns the correction from the nodes.
+//!   The check of its clock then tolerates up to half a lease interval more.
+//! * If a node's clock jumps forward, the node assumes that it was paused, and can stop serving for
+//!   about a quarter of a second.
+//! * If a driver's clock jumps forward by more than the maximum skew, a driver on etcd assumes the
+//!   same. After a jump of about a second, new leases wait for 6 s.
+//! * If the active driver's machine is frozen and no standby replaces it, cluster time stays behind
+//!   by that time. The nodes keep their leases, unless these have expired or their connections have
+//!   broken.
 
 use std::time::Duration;
 

@@ -19,6 +19,9 @@
 //! driver counts for how long a node is down. It stores that *downtime* now and then, and the next
 //! active driver continues from there. In the same way, it stores how much is left of its wait for
 //! the leases of an earlier generation.
+//!
+//! If a node is replaced at once, nodes that are down may be replaced along with it, so that they
+//! don't get the freed replica.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;

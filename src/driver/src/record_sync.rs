@@ -14,6 +14,11 @@
 //! The cluster record lists its recent versions, each with the id of its command. The driver looks
 //! for that id in each version that it reads, so a command is applied only once, whichever replies
 //! are lost.
+//!
+//! A driver repairs lost commands from its memory, unless the store has accepted another command
+//! since the loss. It knows the commands that it has seen, and the 64 before its start. If the
+//! restored record is even older, the driver can't tell whether there was such a command. It then
+//! stores its own tables and settings, and warns that commands may be lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

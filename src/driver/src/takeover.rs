@@ -18,6 +18,9 @@
 //! in time. A standby takes over if its own reach has been larger for twice the takeover time, and
 //! the store has answered its probes quickly. The new driver always has a larger reach than the old
 //! one, so drivers with equal faults do not replace each other.
+//!
+//! With the default timings, the store counts as too slow for the active driver if its calls take
+//! more than 2 s, or often get no reply. A standby that reaches no node never takes over.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

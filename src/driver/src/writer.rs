@@ -15,6 +15,10 @@
 //! | a delta, or the first snapshot | a quarter of the changes. The others follow in later batches |
 //!
 //! A delta that only renews has about 30 bytes, so it always fits.
+//!
+//! The fallback has two limits. One transaction must delete all deltas when a snapshot fits again,
+//! which is not possible with more than about 4,000 of them. And after the failure of a node, a
+//! renewal needs a delta of about 1 kB for every 8,000 leases, which can't be split.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

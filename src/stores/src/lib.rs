@@ -8,7 +8,7 @@
 //! Begin at [`sled::SledStore`]; `sled/database/mod.rs` commits a transaction, and the files beside
 //! it compact the history and recover after a crash.
 //! `src/stores/tests/store/contract.rs` runs the same tests on each implementation, also on the one
-//! in memory. docs/STORE.md describes the guarantees and the keys.
+//! in memory. docs/STORE.md describes the guarantees.
 
 // `sled/write_sync.rs` has the only exception.
 #![deny(unsafe_code)]

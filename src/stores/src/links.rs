@@ -2,6 +2,14 @@
 //! is opened. The owner of a directory can put any link there. If root then runs a command on that
 //! directory, the link must not make the command read or change the file of another user.
 //!
+//! These are the rules, of which `sled/directory.rs` applies the last one:
+//!
+//! * A symbolic link that belongs neither to this user nor to root must have the same owner as its
+//!   target.
+//! * If a file of the store is a symbolic or a hard link, the linked file must belong to the owner
+//!   of the directory.
+//! * Among the files of the store, only `db` may be a symbolic link.
+//!
 //! Owners are compared only on Unix.
 
 use std::fs::{self, File, Metadata, OpenOptions};

@@ -154,7 +154,8 @@ impl Tables {
     ///
     /// A backup can be restored twice, and the first restored cluster gives out ids too. So the
     /// number of skipped ids grows with `time`, the time of the restore, and wraps around about
-    /// every 40 minutes.
+    /// every 40 minutes. If two restores are hours apart and each creates 1,000 tables, the
+    /// calculated chance that they share an id is 1 in 5,000.
     pub fn skip_ids(&mut self, time: WallTime) {
         let moved = time.millis().wrapping_mul(SKIPPED_IDS_PER_MILLISECOND);
         let skipped = MIN_SKIPPED_IDS + moved % MIN_SKIPPED_IDS;

@@ -18,6 +18,26 @@
 //!   line with its memory.
 //!
 //! All times are whole milliseconds, so that an outage is the same in memory and in the store.
+//!
+//! # Accuracy
+//!
+//! The record of a real driver can differ from the truth in these ways:
+//!
+//! * A time from a report can be wrong by half a second, and an outage of less than a second can be
+//!   missed.
+//! * A node that is cut off looks like a crashed one, but serves until its leases expire. Its
+//!   outage is recorded as starting some seconds too early. If only its reports get lost, the
+//!   outage is false.
+//! * An outage during a freeze of the driver's machine is recorded as too short, and is marked as a
+//!   lower bound.
+//! * An outage can briefly include partitions that were served, after lost writes or while a lease
+//!   has expired only on the driver's clock.
+//! * If a driver crashes before it has stored an outage, the next driver records it only if it is
+//!   still going on, and may count new partitions too.
+//! * A restore erases the newest part of the log. A driver that stays active stores the open
+//!   outages and its last 16 ended ones again.
+//! * After a restore, an outage can start too early, lack newer tables, or have the cause
+//!   `unknown`. If all leases are lost and all processes have restarted, no outage is recorded.
 
 mod causes;
 mod detector;

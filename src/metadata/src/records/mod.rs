@@ -12,6 +12,7 @@
 //! | `lease/waits` | the lease interval, maximum skew and takeover time that every driver must allow for. Written with a batch |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `cluster/identity` | tables, members and settings; see [`cluster`] |
+//! | `cluster/restoring` | the mark of an unfinished restore into etcd |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRecord`]: the size of the batch written at that time |
 //! | `size-packs/` + packed timestamp | a [pack](sizes::pack) of the size records of up to 10 minutes, until that time |
 //! | `size-buckets/` + packed timestamp | a **bucket**: the `SizeSums` of the old size records of the 10 minutes from that time |

@@ -10,6 +10,10 @@
 //! through crossbeam-epoch. That is safe only if the first thread has pinned an epoch. sled does
 //! not pin one in `flush`, which it also calls when it closes a database, or in its flusher thread.
 //! So each call here pins an epoch, and the flusher is never started.
+//!
+//! The store does the flusher's work itself, in [`GuardedDb::clean_segments`]. `.ci/sanitize`
+//! checks the store with AddressSanitizer. However, this bug shows reliably only with sleeps inside
+//! sled, and that script adds none.
 
 use std::any::Any;
 use std::cell::Cell;

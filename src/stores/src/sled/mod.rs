@@ -15,6 +15,9 @@
 //! A thread deletes compacted history in *slices*, which are so small that commits hardly wait.
 //! `rows.rs` describes the rows, `database/recovery.rs` the recovery, and docs/STORE.md the
 //! guarantees.
+//!
+//! A key can have 1 KiB and a value 64 MiB. A transaction can have 80 MiB, and 4,096 conditions and
+//! operations.
 
 mod chunks;
 mod commit;

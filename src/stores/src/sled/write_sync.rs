@@ -10,6 +10,14 @@
 //! sled's threads. So this module defines `sync_file_range` as a real sync, and the linker prefers
 //! that to the function of the C library. On other systems, sled syncs each write itself. See the
 //! test `power_loss_keeps_logged_commits`.
+//!
+//! The replacement is an `fdatasync`, which works on every file system and in every container. Each
+//! 512 KiB that sled writes then takes at least one sync. `benches/slow-disk.sh` measures what that
+//! costs on a slow disk.
+//!
+//! sled never syncs the separate files in which it keeps pages of more than 128 KiB, so the store
+//! gives them the attribute `S` of ext4 and XFS. The keys of leasehold are too short to fill such a
+//! page. On other file systems, a loss of power can lose very long keys of another program.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
