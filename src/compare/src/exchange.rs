@@ -12,7 +12,7 @@ use leasehold_exchange::chunk::{Chunk, ChunkReply};
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::{
-    Body, DriverMessage, Encoded, LeasesMessage, MAX_ROWS_PER_PACKET, PacketEncoding,
+    Body, DriverMessage, Encoded, LeasesMessage, MAX_ROWS_PER_PACKET, PacketEncoding, SentLease,
 };
 use leasehold_exchange::packet::{
     MAX_BODY, PacketError, PacketKind, PacketReader, SUPPORTED_VERSIONS, Version,
@@ -93,13 +93,11 @@ pub fn compare_leases(
     on_progress: OnProgress<'_>,
 ) -> Result<ExchangeTimes, ExchangeError> {
     let mut by_holder = BTreeMap::<_, Vec<_>>::new();
-    for lease in batch.owned_leases() {
-        let holder = Incarnation {
-            name: lease.holder_name.clone(),
-            id: lease.holder_id,
-        };
-        let changes = by_holder.entry(holder).or_default();
-        changes.push((lease.group, Some(lease)));
+    for row in batch.rows() {
+        let (id, name) = batch.dictionary().node(row.holder());
+        let name = name.clone();
+        let changes = by_holder.entry(Incarnation { name, id }).or_default();
+        changes.push((row.group(), Some(SentLease::of(row, batch))));
     }
     let mut messages = Vec::new();
     for (holder, leases) in by_holder {
@@ -118,19 +116,19 @@ pub fn compare_leases(
         }
     }
     let write = |encoding: PacketEncoding| {
-        let packets = messages.iter().map(|(_, message)| {
+        let packets = messages.iter().map(|(holder, message)| {
             let mut body = Vec::new();
-            message.write(encoding.version, &mut body);
+            message.write(encoding.version, holder, &mut body);
             Ok(encoding.packet(PacketKind::Leases, body)?)
         });
         packets.collect()
     };
-    let read = |index: usize, bytes: &[u8]| {
+    let read = |bytes: &[u8]| {
         let mut reader = PacketReader::default();
         reader.feed(bytes);
         let packet = reader.next_packet().ok()??;
         let body = Body::decode(&packet, MAX_BODY).ok()?;
-        match DriverMessage::read(&body, &messages.get(index)?.0) {
+        match DriverMessage::read(&body) {
             Ok(DriverMessage::Leases(message)) => Some(message.changes.len()),
             _ => None,
         }
@@ -174,17 +172,16 @@ pub fn compare_requests(
         }
         Ok(chunks)
     };
-    let read = |_, bytes: &[u8]| Some(Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0.len());
+    let read = |bytes: &[u8]| Some(Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0.len());
     compare(REQUESTS, &write, &read, rounds, on_progress)
 }
 
 /// Measures each encoding on `rows` leases or requests. `write` encodes all of them as messages.
-/// `read` gets the index and the bytes of one message, and returns how many leases or requests it
-/// has decoded.
+/// `read` gets the bytes of one message, and returns how many leases or requests it has decoded.
 fn compare(
     rows: usize,
     write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,
-    read: &dyn Fn(usize, &[u8]) -> Option<usize>,
+    read: &dyn Fn(&[u8]) -> Option<usize>,
     rounds: Option<u32>,
     on_progress: OnProgress<'_>,
 ) -> Result<ExchangeTimes, ExchangeError> {
@@ -209,10 +206,8 @@ fn compare(
         let wire_bytes: usize = stats().map(|packet| packet.wire_bytes as usize).sum();
         largest = largest.max(wire_bytes);
         sizes.push((encoding, raw_bytes, wire_bytes));
-        let read_all = move || -> Option<usize> {
-            let indexed = messages.iter().enumerate();
-            indexed.map(|(index, sent)| read(index, &sent.bytes)).sum()
-        };
+        let read_all =
+            move || -> Option<usize> { messages.iter().map(|sent| read(&sent.bytes)).sum() };
         if read_all() != Some(rows) {
             return Err(ExchangeError::LostRows(version));
         }

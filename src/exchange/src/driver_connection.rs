@@ -6,23 +6,26 @@
 //! was sent last to the latest stored state. So a slow node never has more than one update in its
 //! queue, and later gets a single update with everything that it has missed.
 
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::vec;
 
+use indexmap::IndexMap;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{differing_rows, to_changes};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
+use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
+use rustc_hash::FxBuildHasher;
 
 use crate::compression::Locality;
 use crate::config::ConnectionConfig;
 use crate::connection::{Batcher, CloseReason, Connection};
 use crate::message::{
-    Heartbeat, Hello, LeasesMessage, NodeMessage, Offer, Welcome, write_offers, write_prepare,
+    Heartbeat, Hello, LeasesMessage, NodeMessage, Offer, SentLease, Welcome, write_offers,
+    write_prepare,
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version, negotiate};
 use crate::stats::{Peer, PeerState};
@@ -55,16 +58,19 @@ pub(crate) struct DriverConnection {
     pending_time_request: Option<LocalTime>,
 }
 
+/// A group in which a node's lease has changed, and its new row, or `None` if the node no longer
+/// holds a lease of the group.
+type RowChange = (GroupId, Option<Row>);
+
 /// An update of the leases that is being sent in several messages.
 #[derive(Debug)]
 struct UnsentUpdate {
     /// The message that was sent last. It is reused for the next packet, with other `changes`.
     message: LeasesMessage,
-    /// The leases that the update sends.
+    /// The batch that the rows in `changes` belong to.
     batch: LeaseBatch,
-    /// The changed groups that are still to be sent. Their leases are read for one packet at a
-    /// time.
-    groups: vec::IntoIter<GroupId>,
+    /// The changes that are still to be sent.
+    changes: vec::IntoIter<RowChange>,
 }
 
 impl DriverConnection {
@@ -238,29 +244,25 @@ impl DriverConnection {
             // Messages of version 0 always have all leases.
             let previous = last_sent.filter(|_| version > 0);
             let message = latest.stored.to_message(previous);
-            let groups = latest.changes_for(hello.node.id, previous);
+            let changes = latest.changes_for(hello.node.id, previous);
             self.unsent = Some(UnsentUpdate {
                 message,
                 batch: latest.stored.batch.clone(),
-                groups: groups.into_iter(),
+                changes: changes.into_iter(),
             });
             self.last_sent = Some(latest.stored.clone());
         }
         if let Some(UnsentUpdate {
             message,
             batch,
-            groups,
+            changes,
         }) = &mut self.unsent
         {
-            let with_lease = |group| {
-                let held = batch
-                    .get(group)
-                    .filter(|row| batch.holder_id(row) == hello.node.id);
-                (group, held.map(|row| batch.lease(row)))
-            };
-            message.changes = groups.take(self.max_rows).map(with_lease).collect();
-            message.more = groups.len() > 0;
-            let write = |out: &mut Vec<u8>| message.write(version, out);
+            let with_lease =
+                |(group, row): RowChange| (group, row.map(|row| SentLease::of(&row, batch)));
+            message.changes = changes.take(self.max_rows).map(with_lease).collect();
+            message.more = changes.len() > 0;
+            let write = |out: &mut Vec<u8>| message.write(version, &hello.node, out);
             self.inner.send(PacketKind::Leases, write);
             if !message.more {
                 self.unsent = None;
@@ -360,9 +362,9 @@ impl StoredLeases {
 pub(crate) struct PublishedLeases {
     pub stored: StoredLeases,
     previous: Option<LeaseBatch>,
-    /// The groups of each node that have changed since `previous`, ascending. Computed when the
+    /// The changes of each node since `previous`, ascending by group. They are computed when the
     /// first node needs them.
-    changes: OnceLock<BTreeMap<NodeId, Vec<GroupId>>>,
+    changes: OnceLock<IndexMap<NodeId, Vec<RowChange>, FxBuildHasher>>,
 }
 
 impl PublishedLeases {
@@ -374,9 +376,9 @@ impl PublishedLeases {
         }
     }
 
-    /// The groups in which a node's lease has changed since `last_sent`. If nothing was sent yet,
-    /// these are all groups that the node holds.
-    fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<GroupId> {
+    /// The changes of a node's leases since `last_sent`. If nothing was sent yet, these are all
+    /// leases that the node holds.
+    fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<RowChange> {
         let nothing = LeaseBatch::default();
         let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
         // A slow node may have skipped batches. The changes must start from the batch that it was
@@ -392,26 +394,26 @@ impl PublishedLeases {
             .is_some_and(|previous| previous.shares_rows_with(sent))
         {
             let by_node = self.changes.get_or_init(|| {
-                let mut by_node = BTreeMap::<_, Vec<_>>::new();
-                for (node, group) in changed_groups(sent, new) {
-                    by_node.entry(node).or_default().push(group);
+                let mut by_node = IndexMap::<_, Vec<_>, _>::default();
+                for (node, change) in changed_rows(sent, new) {
+                    by_node.entry(node).or_default().push(change);
                 }
                 by_node
             });
             return by_node.get(&node).cloned().unwrap_or_default();
         }
-        let changes = changed_groups(sent, new).filter(|(holder, _)| *holder == node);
-        changes.map(|(_, group)| group).collect()
+        let changes = changed_rows(sent, new).filter(|(holder, _)| *holder == node);
+        changes.map(|(_, change)| change).collect()
     }
 }
 
-/// Returns the groups whose lease differs between two batches, ascending, each with its holder. A
-/// group that has moved is listed for both nodes. A lease that has the common expiration in both
+/// Returns the changes between two batches, ascending by group, each with the node that it affects.
+/// A group that has moved is listed for both nodes. A lease that has the common expiration in both
 /// batches has not changed.
-fn changed_groups<'a>(
+fn changed_rows<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
-) -> impl Iterator<Item = (NodeId, GroupId)> {
+) -> impl Iterator<Item = (NodeId, RowChange)> {
     differing_rows(old, new).flat_map(move |(old_row, new_row)| {
         inject!(
             ExpirationNotSent,
@@ -419,9 +421,9 @@ fn changed_groups<'a>(
                 return None.into_iter().chain(None);
             }
         );
-        let added = new_row.map(|row| (new.holder_id(row), row.group()));
-        let removed = old_row.map(|row| (old.holder_id(row), row.group()));
-        let removed = removed.filter(|removed| Some(*removed) != added);
+        let added = new_row.map(|row| (new.holder_id(row), (row.group(), Some(*row))));
+        let removed = old_row.map(|row| (old.holder_id(row), (row.group(), None)));
+        let removed = removed.filter(|(old, _)| added.is_none_or(|(new, _)| new != *old));
         removed.into_iter().chain(added)
     })
 }

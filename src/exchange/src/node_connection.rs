@@ -6,19 +6,17 @@ use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
-use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::lease::{
-    Lease, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation,
-};
+use leasehold_format::model::ids::{GroupId, Incarnation};
+use leasehold_format::model::lease::{LeaseGrantedResponse, LeaseId, Prepare, StopProlongation};
 use leasehold_format::model::time::{ClusterTime, LocalTime};
 
 use crate::compression::Locality;
 use crate::config::BatchingConfig;
 use crate::connection::{Batcher, CloseReason, Connection};
 use crate::message::{
-    Dismissal, DriverMessage, Heartbeat, HeartbeatStatus, Hello, LeasesMessage, Offer, Welcome,
-    write_lease_ids, write_offer_answers, write_stop_prolongations,
+    Dismissal, DriverMessage, Heartbeat, HeartbeatStatus, Hello, LeasesMessage, Offer, SentLease,
+    Welcome, write_lease_ids, write_offer_answers, write_stop_prolongations,
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version};
 
@@ -86,7 +84,7 @@ impl NodeConnection {
         let cluster_time = &mut self.cluster_time;
         self.inner.receive(now, bytes, |connection, body| {
             let mut cancel = |reason| connection.cancel(reason);
-            match DriverMessage::read(body, &hello.node)? {
+            match DriverMessage::read(body)? {
                 DriverMessage::Welcome(welcome) => {
                     let version = welcome.version;
                     let versions = hello.versions;
@@ -110,12 +108,14 @@ impl NodeConnection {
                 }
                 DriverMessage::Offers(offers) => events.push(NodeEvent::Offers(offers)),
                 DriverMessage::Prepare(prepare) => events.push(NodeEvent::Prepare(prepare)),
-                DriverMessage::Leases(message) => match (message.term, replica.apply(message)) {
-                    (term, Ok(update)) => {
-                        events.extend(update.map(|update| NodeEvent::Leases(update, term)));
+                DriverMessage::Leases(message) => {
+                    match (message.term, replica.apply(message, &hello.node)) {
+                        (term, Ok(update)) => {
+                            events.extend(update.map(|update| NodeEvent::Leases(update, term)));
+                        }
+                        (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
                     }
-                    (_, Err(error)) => cancel(CloseReason::ProtocolError(error)),
-                },
+                }
                 DriverMessage::Close(reason, dismissal) => {
                     events.extend(
                         dismissal.map(|dismissal| NodeEvent::Dismissed(dismissal, reason.clone())),
@@ -244,7 +244,7 @@ struct LeaseReplica {
     revision: u64,
     batch: LeaseBatch,
     /// Changes of a revision whose last message has not arrived yet.
-    pending_changes: GroupMap<Option<Lease>>,
+    pending_changes: Vec<(GroupId, Option<SentLease>)>,
 }
 
 impl LeaseReplica {
@@ -253,7 +253,11 @@ impl LeaseReplica {
     ///
     /// # Errors
     /// If the changes apply to another revision than the current one.
-    fn apply(&mut self, message: LeasesMessage) -> Result<Option<LeaseUpdate>, String> {
+    fn apply(
+        &mut self,
+        message: LeasesMessage,
+        node: &Incarnation,
+    ) -> Result<Option<LeaseUpdate>, String> {
         if (Some(message.time), message.revision) <= (self.time, self.revision) {
             return Ok(None);
         }
@@ -274,7 +278,17 @@ impl LeaseReplica {
             None => LeaseBatch::default(),
         };
         batch.set_common_expiration(message.common_expiration);
-        batch.edit(std::mem::take(&mut self.pending_changes).iter());
+        // The protocol allows the rows in any order. If a group has several, the last one counts.
+        let mut changes = std::mem::take(&mut self.pending_changes);
+        changes.reverse();
+        changes.sort_by_key(|(group, _)| *group);
+        changes.dedup_by_key(|(group, _)| *group);
+        batch.edit_borrowed(changes.iter().map(|(group, lease)| {
+            (
+                *group,
+                lease.as_ref().map(|lease| lease.held_by(node, *group)),
+            )
+        }));
         let update = LeaseUpdate {
             revision: message.revision,
             previous_revision: self.revision,

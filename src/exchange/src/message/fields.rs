@@ -212,8 +212,11 @@ impl ColumnWriter {
 
     /// Writes timestamps as two columns: their physical parts relative to `base_time`, then their
     /// logical parts.
-    pub(crate) fn times(mut self, values: impl Iterator<Item = HybridTimestamp>) -> Self {
-        let values: Vec<HybridTimestamp> = values.collect();
+    pub(crate) fn times(self, values: impl Iterator<Item = HybridTimestamp>) -> Self {
+        self.write_times(&values.collect::<Vec<_>>())
+    }
+
+    fn write_times(mut self, values: &[HybridTimestamp]) -> Self {
         let base_time = self.base_time;
         self.write(values.iter().map(|time| physical(time) - base_time));
         self.write(values.iter().map(|time| time.logical()));
@@ -225,11 +228,16 @@ impl ColumnWriter {
     /// are present.
     pub(crate) fn optional_times(
         mut self,
-        values: impl Iterator<Item = Option<HybridTimestamp>>,
+        values: impl ExactSizeIterator<Item = Option<HybridTimestamp>>,
     ) -> Self {
-        let values: Vec<Option<HybridTimestamp>> = values.collect();
-        self.write(values.iter().map(|time| u8::from(time.is_none())));
-        self.times(values.into_iter().flatten())
+        let mut present = Vec::with_capacity(values.len());
+        self.write(values.map(|time| {
+            if let Some(time) = time {
+                present.push(time);
+            }
+            u8::from(time.is_none())
+        }));
+        self.write_times(&present)
     }
 
     /// Writes a column with the number of each name, from 1, or 0 for `None`; then the distinct
@@ -289,10 +297,12 @@ impl<'a> ColumnReader<'a> {
     pub(crate) fn flags(&mut self, known: u8) -> Result<Vec<u8>, DecodeError> {
         let offset = self.bits.offset();
         let flags: Vec<u8> = integers::read(&mut self.bits, self.rows, "flags")?;
-        let flags = flags.into_iter();
-        flags
-            .map(|flags| check_flags(flags, known, offset))
-            .collect()
+        check_flags(
+            flags.iter().fold(0, |all, flags| all | flags),
+            known,
+            offset,
+        )?;
+        Ok(flags)
     }
 
     pub(crate) fn times(
@@ -310,16 +320,14 @@ impl<'a> ColumnReader<'a> {
         let offset = self.bits.offset();
         let physicals: Vec<i64> = integers::read(&mut self.bits, count, field)?;
         let logicals: Vec<u16> = integers::read(&mut self.bits, count, field)?;
-        let base_time = self.base_time;
-        let time = |(physical, logical): (i64, u16)| {
-            let physical = base_time.saturating_add(physical);
+        let mut times = Vec::with_capacity(count);
+        for (physical, logical) in physicals.into_iter().zip(logicals) {
+            let physical = self.base_time.saturating_add(physical);
             let physical = u64::try_from(physical).unwrap_or(u64::MAX);
-            HybridTimestamp::new(physical, logical)
-                .map_err(|error| invalid(offset, field, error.to_string()))
-        };
-        let times = physicals.into_iter().zip(logicals).map(time);
-        let times = times.collect::<Result<Vec<_>, _>>()?;
-        self.base_time = times.first().map_or(base_time, physical);
+            let time = HybridTimestamp::new(physical, logical);
+            times.push(time.map_err(|error| invalid(offset, field, error.to_string()))?);
+        }
+        self.base_time = times.first().map_or(self.base_time, physical);
         Ok(times)
     }
 
@@ -329,9 +337,15 @@ impl<'a> ColumnReader<'a> {
     ) -> Result<Vec<Option<HybridTimestamp>>, DecodeError> {
         let missing: Vec<u8> = integers::read(&mut self.bits, self.rows, field)?;
         let count = missing.iter().filter(|missing| **missing == 0).count();
-        let mut times = self.read_times(count, field)?.into_iter();
-        let time = |missing| if missing == 0 { times.next() } else { None };
-        Ok(missing.into_iter().map(time).collect())
+        let mut times = vec![None; self.rows];
+        let slots = times
+            .iter_mut()
+            .zip(missing)
+            .filter(|(_, missing)| *missing == 0);
+        for (time, (slot, _)) in self.read_times(count, field)?.into_iter().zip(slots) {
+            *slot = Some(time);
+        }
+        Ok(times)
     }
 
     pub(crate) fn names(

@@ -4,9 +4,11 @@
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{Reader, invalid};
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::{GroupId, Incarnation};
-use leasehold_format::model::lease::Lease;
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::lease::LeaseRef;
+use leasehold_format::model::row::Row;
 
 use crate::message::fields::{
     ColumnReader, ColumnWriter, put_id, put_name, put_text, put_u64, read_flags, read_group,
@@ -42,13 +44,51 @@ pub struct LeasesMessage {
     /// Expiration of all leases that have no expiration of their own.
     pub common_expiration: HybridTimestamp,
     /// New and changed leases, and `None` for groups whose lease the receiver no longer holds.
-    pub changes: Vec<(GroupId, Option<Lease>)>,
+    pub changes: Vec<(GroupId, Option<SentLease>)>,
+}
+
+/// A lease in a [`LeasesMessage`]. It names no holder, because a node is only sent its own leases.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SentLease {
+    start: HybridTimestamp,
+    expiration: HybridTimestamp,
+    /// [`ACCEPTED`] and [`PROLONGABLE`].
+    flags: u8,
+    proposed_candidate: Option<NodeName>,
+}
+
+impl SentLease {
+    /// The lease in a row of this batch.
+    pub fn of(row: &Row, batch: &LeaseBatch) -> Self {
+        let name = |index| batch.dictionary().name(index).clone();
+        Self {
+            start: row.start(),
+            expiration: row.expiration(batch.common_expiration()),
+            flags: (u8::from(row.is_accepted()) * ACCEPTED)
+                | (u8::from(row.is_prolongable()) * PROLONGABLE),
+            proposed_candidate: row.candidate().map(name),
+        }
+    }
+
+    /// The complete lease of a group, as `holder` has received it.
+    pub(crate) fn held_by<'a>(&'a self, holder: &'a Incarnation, group: GroupId) -> LeaseRef<'a> {
+        LeaseRef {
+            group,
+            holder_name: &holder.name,
+            holder_id: holder.id,
+            start: self.start,
+            expiration: self.expiration,
+            accepted: self.flags & ACCEPTED != 0,
+            prolongable: self.flags & PROLONGABLE != 0,
+            proposed_candidate: self.proposed_candidate.as_deref(),
+        }
+    }
 }
 
 impl LeasesMessage {
-    /// Appends the encoded message. Protocol version 0 can't express changes, so for that version
-    /// the message must list all leases of the node.
-    pub fn write(&self, version: Version, out: &mut Vec<u8>) {
+    /// Appends the encoded message for the node `holder`. Protocol version 0 can't express changes,
+    /// so for that version the message must list all leases of the node.
+    pub fn write(&self, version: Version, holder: &Incarnation, out: &mut Vec<u8>) {
         let full = u8::from(self.previous.is_none()) * FULL;
         out.push(full | (u8::from(self.more) * MORE));
         put_u64(out, self.term);
@@ -56,18 +96,15 @@ impl LeasesMessage {
         put_u64(out, self.previous.unwrap_or(0));
         put_u64(out, self.time.packed());
         put_u64(out, self.common_expiration.packed());
-        let leases = || self.changes.iter().map(|(_, lease)| lease.as_ref());
-        let flags = |lease: &Lease| {
-            (u8::from(lease.accepted) * ACCEPTED) | (u8::from(lease.prolongable) * PROLONGABLE)
-        };
         if version == 0 {
-            for lease in leases().flatten() {
-                put_u64(out, lease.group.packed());
-                put_text(out, &lease.holder_name);
-                put_id(out, lease.holder_id);
+            for (group, lease) in &self.changes {
+                let Some(lease) = lease else { continue };
+                put_u64(out, group.packed());
+                put_text(out, &holder.name);
+                put_id(out, holder.id);
                 put_u64(out, lease.start.packed());
                 put_u64(out, lease.expiration.packed());
-                out.push(flags(lease));
+                out.push(lease.flags);
                 put_name(out, lease.proposed_candidate.as_ref());
             }
             return;
@@ -76,23 +113,18 @@ impl LeasesMessage {
         if self.changes.is_empty() {
             return;
         }
+        let leases = || self.changes.iter().map(|(_, lease)| lease.as_ref());
         let own_expiration =
-            |lease: &Lease| Some(lease.expiration).filter(|own| *own != self.common_expiration);
+            |lease: &SentLease| Some(lease.expiration).filter(|own| *own != self.common_expiration);
         ColumnWriter::new(out, self.changes.iter().map(|(group, _)| *group))
-            .flags(leases().map(|lease| lease.map_or(GONE, flags)))
+            .flags(leases().map(|lease| lease.map_or(GONE, |lease| lease.flags)))
             .optional_times(leases().map(|lease| Some(lease?.start)))
             .optional_times(leases().map(|lease| own_expiration(lease?)))
             .names(leases().map(|lease| lease?.proposed_candidate.as_ref()))
             .finish(out);
     }
 
-    /// Decodes a message that the node `holder` has received. All its leases get that node as their
-    /// holder.
-    pub(crate) fn read(
-        version: Version,
-        bytes: &[u8],
-        holder: &Incarnation,
-    ) -> Result<Self, DecodeError> {
+    pub(crate) fn read(version: Version, bytes: &[u8]) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(bytes);
         let flags = read_flags(reader, FULL | MORE)?;
         let term = reader.u64("term")?;
@@ -102,8 +134,8 @@ impl LeasesMessage {
         let common_expiration = read_timestamp(reader, "common expiration")?;
         let changes = match version {
             _ if reader.rest().is_empty() => Vec::new(),
-            0 => read_records(reader.rest(), |reader| read_record(reader, holder))?,
-            _ => read_columns(bytes, reader.offset(), holder, common_expiration)?,
+            0 => read_records(reader.rest(), read_record)?,
+            _ => read_columns(bytes, reader.offset(), common_expiration)?,
         };
         Ok(Self {
             term,
@@ -117,26 +149,15 @@ impl LeasesMessage {
     }
 }
 
-fn read_record(
-    reader: &mut Reader<'_>,
-    holder: &Incarnation,
-) -> Result<(GroupId, Option<Lease>), DecodeError> {
+fn read_record(reader: &mut Reader<'_>) -> Result<(GroupId, Option<SentLease>), DecodeError> {
     let group = read_group(reader)?;
-    // Version 0 repeats the holder's name and id for each lease. They are skipped, because a node
-    // is only sent its own leases.
+    // Version 0 repeats the name and the id of the receiver for each lease.
     read_text(reader, "holder")?;
     read_id(reader)?;
-    let start = read_timestamp(reader, "start")?;
-    let expiration = read_timestamp(reader, "expiration")?;
-    let flags = read_flags(reader, ACCEPTED | PROLONGABLE)?;
-    let lease = Lease {
-        group,
-        holder_name: holder.name.clone(),
-        holder_id: holder.id,
-        start,
-        expiration,
-        accepted: flags & ACCEPTED != 0,
-        prolongable: flags & PROLONGABLE != 0,
+    let lease = SentLease {
+        start: read_timestamp(reader, "start")?,
+        expiration: read_timestamp(reader, "expiration")?,
+        flags: read_flags(reader, ACCEPTED | PROLONGABLE)?,
         proposed_candidate: read_name(reader, "candidate")?,
     };
     Ok((group, Some(lease)))
@@ -145,33 +166,29 @@ fn read_record(
 fn read_columns(
     bytes: &[u8],
     offset: usize,
-    holder: &Incarnation,
     common_expiration: HybridTimestamp,
-) -> Result<Vec<(GroupId, Option<Lease>)>, DecodeError> {
+) -> Result<Vec<(GroupId, Option<SentLease>)>, DecodeError> {
     let (mut columns, groups) = ColumnReader::new(bytes, offset)?;
     let flags = columns.flags(ACCEPTED | PROLONGABLE | GONE)?;
     let starts = columns.optional_times("start")?;
     let expirations = columns.optional_times("expiration")?;
     let candidates = columns.names("candidate")?;
     columns.finish()?;
-    let mut changes = Vec::with_capacity(groups.len());
-    let rows = groups.into_iter().zip(flags).zip(starts).zip(expirations);
-    for ((((group, flags), start), expiration), proposed_candidate) in rows.zip(candidates) {
-        let lease = match start {
-            _ if flags & GONE != 0 => None,
-            None => return Err(invalid(offset, "start", format!("missing for {group}"))),
-            Some(start) => Some(Lease {
-                group,
-                holder_name: holder.name.clone(),
-                holder_id: holder.id,
-                start,
-                expiration: expiration.unwrap_or(common_expiration),
-                accepted: flags & ACCEPTED != 0,
-                prolongable: flags & PROLONGABLE != 0,
-                proposed_candidate,
-            }),
-        };
-        changes.push((group, lease));
+    let rows = groups.iter().zip(&flags).zip(&starts);
+    let lacks_start =
+        |((_, flags), start): &((_, &u8), &Option<_>)| *flags & GONE == 0 && start.is_none();
+    if let Some(((group, _), _)) = rows.clone().find(lacks_start) {
+        return Err(invalid(offset, "start", format!("missing for {group}")));
     }
-    Ok(changes)
+    let rows = rows.zip(&expirations).zip(&candidates);
+    let changes = rows.map(|((((group, flags), start), expiration), candidate)| {
+        let lease = start.filter(|_| flags & GONE == 0).map(|start| SentLease {
+            start,
+            expiration: expiration.unwrap_or(common_expiration),
+            flags: *flags,
+            proposed_candidate: candidate.clone(),
+        });
+        (*group, lease)
+    });
+    Ok(changes.collect())
 }

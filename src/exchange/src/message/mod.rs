@@ -12,7 +12,7 @@ mod negotiation;
 use std::borrow::Cow;
 
 use leasehold_format::codec::DecodeError;
-use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::{LeaseGrantedResponse, Prepare, Ready, StopProlongation};
 
 use crate::compression::{Compression, CompressionLevel, Locality, compress_body, decompress_body};
@@ -20,7 +20,7 @@ pub use crate::message::fields::{MAX_ROWS_PER_PACKET, NAME_RULES, is_name};
 use crate::message::handshake::read_close;
 pub(crate) use crate::message::handshake::write_close;
 pub use crate::message::handshake::{Dismissal, Heartbeat, HeartbeatStatus, Hello, Welcome};
-pub use crate::message::leases::LeasesMessage;
+pub use crate::message::leases::{LeasesMessage, SentLease};
 pub use crate::message::negotiation::Offer;
 use crate::message::negotiation::{
     read_lease_ids, read_offer_answers, read_offers, read_prepare, read_stop_prolongations,
@@ -166,14 +166,13 @@ impl<'a> Body<'a> {
 }
 
 impl DriverMessage {
-    /// Decodes a message that `node` has received from a driver. The leases in it get `node` as
-    /// their holder.
-    pub fn read(body: &Body<'_>, node: &Incarnation) -> Result<Self, PacketError> {
+    /// Decodes a message that a node has received from a driver.
+    pub fn read(body: &Body<'_>) -> Result<Self, PacketError> {
         let (version, bytes) = (body.version, &*body.bytes);
         let message = match body.kind {
             PacketKind::Welcome => Welcome::read(bytes).map(Self::Welcome),
             PacketKind::Heartbeat => Heartbeat::read(bytes).map(Self::Heartbeat),
-            PacketKind::Leases => LeasesMessage::read(version, bytes, node).map(Self::Leases),
+            PacketKind::Leases => LeasesMessage::read(version, bytes).map(Self::Leases),
             PacketKind::Offers => read_offers(version, bytes).map(Self::Offers),
             PacketKind::Prepare if version >= HANDOVER_VERSION => {
                 read_prepare(bytes).map(Self::Prepare)

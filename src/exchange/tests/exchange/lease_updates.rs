@@ -1,6 +1,9 @@
 //! A node receives exactly its own stored leases, as snapshots or as changes.
 
-use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_exchange::compression::{CompressionLevel, Locality};
+use leasehold_exchange::message::{LeasesMessage, PacketEncoding, SentLease};
+use leasehold_exchange::node_connection::NodeEvent;
+use leasehold_exchange::packet::{PacketKind, SUPPORTED_VERSIONS};
 use leasehold_exchange::stats::Direction;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
@@ -100,6 +103,44 @@ fn large_update_is_split_and_reassembled() {
         assert_eq!(update.batch, all);
         assert_eq!(update.changes.len(), 150_000);
         assert!(harness.packets.len() >= 4, "{}", harness.packets.len());
+    }
+}
+
+#[test]
+fn rows_can_have_any_order_and_the_last_of_a_group_counts() {
+    for version in VERSIONS {
+        let old = batch(&leases(&[1, 1, 1], 5_000));
+        let new = batch(&leases(&[1, 1, 1], 7_500));
+        let row = |batch: &LeaseBatch, position: usize| {
+            let row = &batch.rows()[position];
+            (row.group(), Some(SentLease::of(row, batch)))
+        };
+        let message = LeasesMessage {
+            term: 1,
+            revision: 10,
+            previous: None,
+            more: false,
+            time: at(2_500),
+            common_expiration: at(7_500),
+            changes: vec![row(&new, 2), row(&old, 0), row(&new, 1), row(&new, 0)],
+        };
+        let mut body = Vec::new();
+        message.write(version, &incarnation(1), &mut body);
+        let encoding = PacketEncoding {
+            version,
+            level: CompressionLevel::None,
+            locality: Locality::Remote,
+        };
+        let packet = encoding.packet(PacketKind::Leases, body).unwrap();
+        let mut harness = Harness::new(version);
+        let mut events = Vec::new();
+        harness
+            .node
+            .receive(harness.now, &packet.bytes, &mut events);
+        let [NodeEvent::Leases(update, _)] = &events[..] else {
+            panic!("{events:?}");
+        };
+        assert_eq!(update.batch, new);
     }
 }
 

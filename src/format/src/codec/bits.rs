@@ -105,6 +105,7 @@ impl BitWriter {
         self.write_packed(text.bytes().map(u64::from), 8);
     }
 
+    #[inline]
     pub(crate) fn write_bit(&mut self, value: bool) {
         self.write_bits(value.into(), 1);
     }
@@ -148,6 +149,7 @@ impl BitWriter {
     }
 
     /// Writes the zigzag mapping of a number, see [`write_number`](Self::write_number).
+    #[inline]
     pub(crate) fn write_signed(&mut self, value: i64) {
         self.write_number(zigzag(value));
     }
@@ -333,6 +335,7 @@ impl<'a> BitReader<'a> {
     }
 
     /// Reads what [`BitWriter::write_signed`] wrote.
+    #[inline]
     pub(crate) fn signed(&mut self, field: &'static str) -> Result<i64, DecodeError> {
         self.number(field).map(unzigzag)
     }

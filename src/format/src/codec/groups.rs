@@ -28,8 +28,7 @@ pub fn write(bits: &mut BitWriter, groups: impl ExactSizeIterator<Item = GroupId
                 bits.write_number(u64::from(gap) - 1);
             }
             None => {
-                bits.write_bits(0b11, 2);
-                bits.write_bit(previous.kind() != group.kind());
+                bits.write_bits(0b11 | u64::from(previous.kind() != group.kind()) << 2, 3);
                 bits.write_signed(i64::from(group.object()) - i64::from(previous.object()) - 1);
                 bits.write_number(group.partition().into());
             }

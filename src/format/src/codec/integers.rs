@@ -4,6 +4,8 @@
 //! ([`columnar`](crate::codec::columnar)), which is closer to the entropy, but whose table of bins
 //! is too large for short columns.
 
+use std::hint::select_unpredictable;
+
 use crate::codec::bits::{BitReader, BitWriter, bit_length, index_width, number_length, zigzag};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
@@ -78,7 +80,8 @@ pub fn read<T: Int>(
     read_column(bits, count, field, true)
 }
 
-/// The properties of a column from which the writer estimates the size of each encoding.
+/// The properties of a column from which the writer estimates the size of each encoding. The column
+/// has at least two different values.
 struct ColumnStatistics {
     first: i64,
     min: i64,
@@ -125,10 +128,6 @@ impl ColumnStatistics {
 
     /// Bits per value of the encoding [`DELTA`].
     const fn step_width(&self) -> u32 {
-        // A column of one value has no steps.
-        if self.min_step > self.max_step {
-            return 0;
-        }
         bit_length(self.max_step.wrapping_sub(self.min_step) as u64)
     }
 }
@@ -140,6 +139,11 @@ fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool
         return;
     };
     let count = values.len();
+    // Many columns, such as the flags, usually have one value. That is a frame of width 0.
+    if values[1..] == values[..count - 1] {
+        bits.write_number(0);
+        return bits.write_signed(first.widen());
+    }
     let statistics = ColumnStatistics::of(values, first.widen());
     let width = bit_length(statistics.range());
     let step_width = statistics.step_width();
@@ -166,7 +170,7 @@ fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool
             base_size + distinct.len() * width as usize + count * index as usize + 16
         });
         if runs_size < flat_size.min(dictionary_size) {
-            return write_runs(bits, values);
+            return write_runs(bits, values, statistics.runs);
         }
         if let Some(distinct) = distinct.filter(|_| dictionary_size < flat_size) {
             return write_dictionary(bits, values, &distinct);
@@ -200,7 +204,7 @@ fn write_frame<T: Int>(bits: &mut BitWriter, values: &[T], statistics: &ColumnSt
         .iter()
         .map(|value| value.widen().wrapping_sub(statistics.min) as u64);
     let divisor = match values.len() {
-        MIN_SCALED_COUNT.. if range > 0 => common_divisor(offsets.clone(), range),
+        MIN_SCALED_COUNT.. => common_divisor(offsets.clone(), range),
         _ => 1,
     };
     let width = bit_length(range / divisor);
@@ -244,10 +248,18 @@ fn common_divisor(offsets: impl Iterator<Item = u64>, range: u64) -> u64 {
     divisor
 }
 
-fn write_runs<T: Int>(bits: &mut BitWriter, values: &[T]) {
-    let runs = || values.chunk_by(T::eq);
-    let lengths: Vec<u32> = runs().map(|run| run.len() as u32 - 1).collect();
-    let run_values: Vec<T> = runs().filter_map(|run| run.first().copied()).collect();
+fn write_runs<T: Int>(bits: &mut BitWriter, values: &[T], runs: usize) {
+    let mut lengths = vec![0u32; runs];
+    let mut run_values = vec![values[0]; runs];
+    // Each value overwrites the entries of its run, because a branch at the end of a short run
+    // would mostly be mispredicted.
+    let (mut run, mut length) = (0, 0);
+    for (previous, value) in values.iter().zip(&values[1..]) {
+        run += usize::from(previous != value);
+        length = select_unpredictable(previous == value, length + 1, 0);
+        lengths[run] = length;
+        run_values[run] = *value;
+    }
     bits.write_number(RUNS);
     bits.write_number(lengths.len() as u64);
     write_column(bits, &lengths, false);
@@ -328,6 +340,8 @@ fn read_column<T: Int>(
             narrow(value)
         }));
         values
+    } else if width == 0 {
+        vec![narrow(base); count]
     } else {
         let offsets = bits.packed(count, width, field)?;
         let values = offsets.map(|offset| {

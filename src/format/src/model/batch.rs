@@ -391,14 +391,23 @@ impl LeaseBatch {
     /// So no other row changes.
     #[doc(hidden)]
     pub fn edit<'a>(&mut self, changes: impl Iterator<Item = (&'a GroupId, &'a Option<Lease>)>) {
+        self.edit_borrowed(changes.map(|(group, lease)| (*group, lease.as_ref().map(Into::into))));
+    }
+
+    /// Like [`edit`](Self::edit), for leases that borrow their names.
+    #[doc(hidden)]
+    pub fn edit_borrowed<'a>(
+        &mut self,
+        changes: impl Iterator<Item = (GroupId, Option<LeaseRef<'a>>)>,
+    ) {
         let mut changes = changes.peekable();
         if changes.peek().is_none() {
             return;
         }
         let mut dictionary =
             DictionaryBuilder::from_dictionary(Dictionary::clone(&self.dictionary));
-        let mut to_row = |lease| Row::of(LeaseRef::from(lease), self.common, &mut dictionary);
-        let edits = changes.map(|(group, lease)| (*group, lease.as_ref().map(&mut to_row)));
+        let mut to_row = |lease| Row::of(lease, self.common, &mut dictionary);
+        let edits = changes.map(|(group, lease)| (group, lease.map(&mut to_row)));
         let edits: Vec<_> = edits.collect();
         *self = self.edited(Arc::new(dictionary.finish()), &edits);
     }

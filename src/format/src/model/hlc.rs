@@ -47,6 +47,7 @@ impl HybridTimestamp {
 
     /// A timestamp from its parts. `physical` is in milliseconds, at most 2^47 − 1. Fails if both
     /// parts are 0.
+    #[inline]
     pub const fn new(physical: u64, logical: u16) -> Result<Self, TimestampError> {
         if physical > MAX_PHYSICAL {
             return Err(TimestampError::PhysicalOutOfRange(physical));
@@ -55,6 +56,7 @@ impl HybridTimestamp {
     }
 
     /// Checks and converts the packed form.
+    #[inline]
     pub const fn from_packed(packed: u64) -> Result<Self, TimestampError> {
         let physical = packed >> LOGICAL_BITS;
         if physical > MAX_PHYSICAL {
