@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::delta::{DeltaError, DeltaLog};
 use leasehold_format::codec::{self, DecodeError, EncodeError, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
@@ -29,6 +29,9 @@ pub enum SeriesError {
     /// The snapshot can't be read back.
     #[error(transparent)]
     Decode(#[from] DecodeError),
+    /// A delta can't be read back.
+    #[error(transparent)]
+    Delta(#[from] DeltaError),
 }
 
 /// A `columnar` snapshot, and the deltas of generated renewals after it.
@@ -63,22 +66,25 @@ impl DeltaSeries {
         let snapshot = codec::encode(Format::Columnar, batch)?;
         // Deltas apply to the decoded snapshot, whose dictionary can have another order.
         let batch = codec::decode(&snapshot)?.batch;
-        let mut delta_log = DeltaLog::new(1, batch.clone());
+        let mut writer = DeltaLog::new(1, batch.clone());
+        let mut reader = writer.clone();
         let mut delta_bytes = 0;
         let renewals = RenewalGenerator::new(RENEWAL_SEED, batch, changed);
         let mut last = None;
         for renewal in renewals.take(deltas as usize) {
             let GeneratedRenewal { batch, changed } = &renewal;
-            let (next, frame) = delta_log.make_delta(batch.clone(), changed)?;
+            let (next_writer, frame) = writer.make_delta(batch.clone(), changed)?;
+            let (next_reader, _) = reader.apply(&frame)?;
             delta_bytes += frame.len();
-            last = Some((delta_log, renewal, frame));
-            delta_log = next;
+            last = Some((writer, reader, renewal, frame));
+            writer = next_writer;
+            reader = next_reader;
         }
         let (make, apply, rounds) = match &last {
-            Some((delta_log, GeneratedRenewal { batch, changed }, frame)) => {
+            Some((writer, reader, GeneratedRenewal { batch, changed }, frame)) => {
                 let tasks = vec![
-                    task(|| delta_log.make_delta(batch.clone(), changed)),
-                    task(|| delta_log.apply(frame)),
+                    task(|| writer.make_delta(batch.clone(), changed)),
+                    task(|| reader.apply(frame)),
                 ];
                 let budget = Budget::of(MAX_SERIES_TIME, rounds);
                 let (mut next, rounds) = measure_in_order(tasks, frame.len(), budget, on_progress);
@@ -86,7 +92,7 @@ impl DeltaSeries {
             }
             None => Default::default(),
         };
-        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
+        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(writer.batch()) {
             // If no lease changes, each delta replaces the previous one. No snapshot is ever due,
             // so every renewal costs just one such delta.
             Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
@@ -96,7 +102,7 @@ impl DeltaSeries {
             ),
         };
         Ok(Self {
-            changed: last.map_or(0, |(_, renewal, _)| renewal.changed.len()),
+            changed: last.map_or(0, |(_, _, renewal, _)| renewal.changed.len()),
             snapshot_bytes: snapshot.len(),
             mean_delta_bytes,
             mean_renewal_bytes,

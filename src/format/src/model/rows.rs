@@ -1,5 +1,5 @@
 //! [`Rows`] stores the leases of a batch, one row for each. They are divided into *chunks* of up to
-//! 1,024 neighbouring rows, which successive batches share. So changing one lease copies one chunk,
+//! 256 neighbouring rows, which successive batches share. So changing one lease copies one chunk,
 //! and comparing two batches skips the chunks that they share.
 
 use std::borrow::Cow;
@@ -16,7 +16,7 @@ use crate::model::row::Row;
 
 /// Maximum number of rows in a chunk. An edit copies the rows of one chunk, and a reference to each
 /// of the others.
-const MAX_CHUNK: usize = if cfg!(test) { 8 } else { 1_024 };
+const MAX_CHUNK: usize = if cfg!(test) { 8 } else { 256 };
 
 /// An edit joins a chunk with fewer rows to the next one.
 const MIN_CHUNK: usize = MAX_CHUNK / 4;
@@ -56,6 +56,23 @@ impl Chunk {
     #[inline]
     fn rows(&self) -> &[Row] {
         self.vector.get(self.range.clone()).unwrap_or_default()
+    }
+
+    /// The index of a group's row, if it is where it would be with consecutive tables of equal
+    /// size. That is the usual case, and reads two rows instead of the eight of a binary search.
+    fn guess_index(&self, group: GroupId) -> Option<usize> {
+        let rows = self.rows();
+        let first = self.first_group;
+        let tables_to = |group: GroupId| i64::from(group.object()) - i64::from(first.object());
+        let partitions_to =
+            |group: GroupId| i64::from(group.partition()) - i64::from(first.partition());
+        let last = rows.last()?.group();
+        let table_size = (rows.len() as i64 - 1 - partitions_to(last)).checked_div(tables_to(last));
+        let index = tables_to(group)
+            .saturating_mul(table_size.unwrap_or(0))
+            .saturating_add(partitions_to(group));
+        let index = usize::try_from(index).ok()?;
+        (rows.get(index)?.group() == group).then_some(index)
     }
 
     fn is_shared_with(&self, other: &Self) -> bool {
@@ -204,7 +221,8 @@ impl Rows {
                 .get(index)
                 .is_some_and(|chunk: &Chunk| chunk.first_group <= group)
         };
-        let number = if has_begun(likely_chunk) && !has_begun(likely_chunk + 1) {
+        let is_near = has_begun(likely_chunk) && !has_begun(likely_chunk + 1);
+        let number = if is_near {
             likely_chunk
         } else {
             self.chunks
@@ -216,9 +234,14 @@ impl Rows {
         };
         let rows = chunk.rows();
         let is_before = |row: &Row| row.group() < group;
-        let start = Some(likely_index).filter(|index| rows.get(*index).is_some_and(is_before));
-        let (before, after) = rows.split_at(start.unwrap_or(0));
-        let index = before.len() + near_partition_point(after, is_before);
+        let index = match rows.get(likely_index..) {
+            Some(after @ [first, ..]) if is_near && is_before(first) => {
+                likely_index + near_partition_point(after, is_before)
+            }
+            _ => chunk
+                .guess_index(group)
+                .unwrap_or_else(|| rows.partition_point(is_before)),
+        };
         self.recent
             .store(number * MAX_CHUNK + index.min(MAX_CHUNK - 1), Relaxed);
         match rows.get(index) {
@@ -378,12 +401,12 @@ fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>)
     let replaced = rows.len().min(edits.len());
     out.reserve_exact(rows.len() + edits.len() - replaced);
     for (group, edit) in edits {
-        while let Some(row) = rows.first().filter(|row| row.group() <= *group) {
-            if row.group() < *group {
-                out.push(*row);
-            }
-            rows = &rows[1..];
-        }
+        let (before, rest) = rows.split_at(near_partition_point(rows, |row| row.group() < *group));
+        out.extend_from_slice(before);
+        rows = match rest {
+            [replaced, after @ ..] if replaced.group() == *group => after,
+            _ => rest,
+        };
         out.extend(edit);
     }
     out.extend_from_slice(rows);

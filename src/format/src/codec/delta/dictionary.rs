@@ -8,7 +8,8 @@ use crate::codec::delta::columns::{DeltaLease, MAX_CHANGES};
 use crate::codec::format::DecodeError;
 use crate::codec::integers;
 use crate::codec::reader::invalid;
-use crate::model::dictionary::{Dictionary, DictionaryNode};
+use crate::model::batch::LeaseBatch;
+use crate::model::dictionary::{Dictionary, DictionaryBuilder, DictionaryNode};
 use crate::model::digest::EntryHashes;
 use crate::model::ids::{NodeId, NodeName};
 use crate::model::row::Row;
@@ -51,6 +52,19 @@ impl LogDictionary {
         hashes.fold(0, u64::wrapping_add)
     }
 
+    /// A batch of this log, with the indexes of this dictionary. It shares the rows, unless the
+    /// batch comes from a writer and has another dictionary.
+    pub(crate) fn adopt(&self, batch: &LeaseBatch) -> LeaseBatch {
+        if *batch.shared_dictionary() == self.entries {
+            return batch.clone();
+        }
+        let mut entries = DictionaryBuilder::from_dictionary(Dictionary::clone(&self.entries));
+        let mut indexes = Reindexer::new(batch.dictionary());
+        let rows = batch.rows().iter();
+        let rows = rows.map(|row| indexes.reindex(row, &mut entries)).collect();
+        LeaseBatch::from_checked(batch.common_expiration(), entries.finish(), rows)
+    }
+
     /// Appends entries, which must be new. The name indexes of the nodes can refer to the new
     /// names.
     pub(crate) fn extended(
@@ -64,6 +78,32 @@ impl LogDictionary {
         let names = [self.entries.names(), names].concat();
         let nodes = [self.entries.nodes(), nodes].concat();
         Arc::new(Self::new(Arc::new(Dictionary::from_parts(names, nodes))))
+    }
+}
+
+/// Converts the rows of a batch to the indexes of a log's dictionary. The two dictionaries can
+/// differ, because a writer may reorder its own or drop unused entries.
+pub(crate) struct Reindexer<'a> {
+    from: &'a Dictionary,
+    /// The log's index of each node of `from`, once a row has used the node.
+    nodes: Vec<Option<u32>>,
+}
+
+impl<'a> Reindexer<'a> {
+    pub(crate) fn new(from: &'a Dictionary) -> Self {
+        let nodes = vec![None; from.nodes().len()];
+        Self { from, nodes }
+    }
+
+    /// Converts a row to the indexes of `entries`, and adds the entries that are missing.
+    pub(crate) fn reindex(&mut self, row: &Row, entries: &mut DictionaryBuilder) -> Row {
+        let holder = *self.nodes[row.holder() as usize].get_or_insert_with(|| {
+            let (id, name) = self.from.node(row.holder());
+            entries.intern_node(id, name)
+        });
+        let candidate = row.candidate();
+        let candidate = candidate.map(|index| entries.intern_name(self.from.name(index)));
+        row.reindexed(holder, candidate.unwrap_or(Row::NO_CANDIDATE))
     }
 }
 

@@ -338,13 +338,12 @@ impl DeltaLog {
             return Ok((delta_log, Vec::new()));
         }
         let dictionary = self.extend_dictionary(&delta)?;
-        let edit = RowEdit::new(self.batch.rows(), &delta, &dictionary, common)?;
+        let old = self.dictionary.adopt(&self.batch);
+        let edit = RowEdit::new(old.rows(), &delta, &dictionary, common)?;
         check_digest(&delta, digest.replace_term(edit.old_hash, edit.new_hash))?;
-        let mut batch = self
-            .batch
-            .edited(Arc::clone(&dictionary.entries), &edit.edits);
+        let mut batch = old.edited(Arc::clone(&dictionary.entries), &edit.edits);
         batch.set_common_expiration(common);
-        let changes = edit.changes(&self.batch, &batch);
+        let changes = edit.changes(&old, &batch);
         Ok((self.successor(&delta, batch, dictionary), changes))
     }
 

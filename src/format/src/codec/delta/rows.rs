@@ -2,7 +2,7 @@
 //! a state.
 
 use crate::codec::delta::columns::{DeltaLease, Grant, MAX_CHANGES, OwnExpiration};
-use crate::codec::delta::dictionary::{LogDictionary, MAX_NAME_SIZE};
+use crate::codec::delta::dictionary::{LogDictionary, MAX_NAME_SIZE, Reindexer};
 use crate::codec::delta::frame::DeltaFrame;
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::reader::invalid;
@@ -58,15 +58,22 @@ impl RowChanges {
     ) -> Result<(), EncodeError> {
         let common = new.common_expiration();
         let mut entries = DictionaryBuilder::from_dictionary(dictionary.clone());
+        let mut old_indexes = Reindexer::new(old.dictionary());
+        let mut new_indexes = Reindexer::new(new.dictionary());
+        self.replaced.reserve(changed.len().min(old.len()));
         for group in changed {
-            let old_row = old.rows().search(*group).ok().map(|(position, row)| {
-                (
-                    position as u32,
-                    reindex(row, old.dictionary(), &mut entries),
-                )
-            });
-            let new_row = new.get(*group);
-            let new_row = new_row.map(|row| reindex(row, new.dictionary(), &mut entries));
+            let found = old.rows().search(*group);
+            let position = found.map_or_else(|position| position, |(position, _)| position);
+            let old_row = found
+                .ok()
+                .map(|(_, row)| (position as u32, old_indexes.reindex(row, &mut entries)));
+            // If `changed` is complete, only the changes so far can have moved the row.
+            let new_row = new
+                .rows()
+                .get(position + self.added.len() - self.removed.len())
+                .filter(|row| row.group() == *group)
+                .or_else(|| new.get(*group))
+                .map(|row| new_indexes.reindex(row, &mut entries));
             if new_row.is_some_and(|row| row.own_expiration() == Some(common)) {
                 return Err(EncodeError::OwnExpirationIsCommon { group: *group });
             }
@@ -137,16 +144,6 @@ impl RowChanges {
         let added = added.map(|row| (row.group(), to_delta_lease(row, false, duration, common)));
         (replaced.collect(), added.collect())
     }
-}
-
-/// Converts a row of a batch with the dictionary `from` to the indexes of `entries`. Adds missing
-/// entries.
-fn reindex(row: &Row, from: &Dictionary, entries: &mut DictionaryBuilder) -> Row {
-    let (id, name) = from.node(row.holder());
-    let holder = entries.intern_node(id, name);
-    let candidate = row.candidate();
-    let candidate = candidate.map(|index| entries.intern_name(from.name(index)));
-    row.reindexed(holder, candidate.unwrap_or(Row::NO_CANDIDATE))
 }
 
 fn to_delta_lease(

@@ -214,6 +214,10 @@ proptest! {
             prop_assert_eq!((read.snapshot_revision(), read.delta_index()), (base, written.delta_index()));
             prop_assert_eq!(&reported, &diff(writer.batch(), written.batch()));
             prop_assert_eq!(&reported, &diff(reader.batch(), read.batch()));
+            // A writer can follow a log too, although its batch has another dictionary.
+            let (followed, changes) = writer.apply(&frame).unwrap();
+            prop_assert_eq!(followed.batch(), written.batch());
+            prop_assert_eq!(&changes, &reported);
             let rows = |delta_log: &DeltaLog| {
                 let own = delta_log.batch().rows().iter().map(|row| row.own_expiration());
                 own.collect::<Vec<_>>()

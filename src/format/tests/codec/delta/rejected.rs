@@ -140,13 +140,16 @@ fn writer_rejects_inconsistent_changes() {
     );
     let mut smaller = next();
     smaller.apply(&Changes::from([(groups[0], None)]));
-    assert_eq!(
-        delta_log.make_delta(smaller, &[]).unwrap_err(),
-        EncodeError::UnlistedChange {
-            expected: groups.len(),
-            found: groups.len() - 1
-        }
-    );
+    // A listed lease that the removal has shifted must not be taken for the removed one.
+    for listed in [&[][..], &groups[1..2]] {
+        assert_eq!(
+            delta_log.make_delta(smaller.clone(), listed).unwrap_err(),
+            EncodeError::UnlistedChange {
+                expected: groups.len(),
+                found: groups.len() - 1
+            }
+        );
+    }
     // A decoded snapshot would not preserve a row whose own expiration equals the common one.
     let mut pinned = next();
     let mut random = SplitMix64::new(3);
