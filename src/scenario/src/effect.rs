@@ -3,17 +3,26 @@
 //! what is missing, and a swarm leaves the operation out.
 
 use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::settings::ClusterSettings;
 
 use crate::{Action, Operation, ProcessNames, ProcessSelector, Scenario, ScenarioError};
 
 const OWN_MODEL: &str = "--model leasehold: it is not simulated for Ignite";
 
 impl Scenario {
-    /// A copy of this scenario after a `scale-timings`: its timings and its detection time are
-    /// `percent` of those at the start.
+    /// A copy of this scenario with its [`scaled_settings`](Self::scaled_settings).
     #[doc(hidden)]
     pub fn scaled(&self, percent: u32) -> Self {
         let mut scaled = self.clone();
+        scaled.set_cluster_settings(&self.scaled_settings(percent));
+        scaled
+    }
+
+    /// The settings after a `scale-timings`: the timings and the detection time are `percent` of
+    /// those at the start.
+    #[doc(hidden)]
+    pub fn scaled_settings(&self, percent: u32) -> ClusterSettings {
+        let mut scaled = self.cluster_settings();
         // The percentage refers to the timings at the start of the scenario. In a continued run,
         // the stored timings may have been scaled already.
         if let Some(original) = &self.original
@@ -39,7 +48,7 @@ impl Scenario {
 
     /// Whether the timings are valid at this percentage.
     fn can_scale(&self, percent: u32) -> bool {
-        self.scaled(percent).cluster_settings().validate(0).is_ok()
+        self.scaled_settings(percent).validate(0).is_ok()
     }
 
     /// Checks that this cluster has what a valid operation acts on. The operation can still do

@@ -22,7 +22,7 @@ const IDLE_HEARTBEATS: u32 = 20;
 const UNREACHABLE: Duration = Duration::from_secs(5);
 
 /// The longest times that a correct cluster needs for each step of its work, and for the recovery
-/// from each kind of fault. docs/SIMULATION.md has their default values.
+/// from each kind of fault. `fault_table.md` has their default values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Budgets {
     /// The longest time from sending a request to the store until its reply arrives.

@@ -142,7 +142,7 @@ impl Cluster {
                     .unwrap_or(self.ctx.scenario.cluster.partitions),
             },
             Action::ScaleTimings => {
-                let scaled = |percent| self.ctx.first_scenario.scaled(percent).cluster_settings();
+                let scaled = |percent| self.ctx.first_scenario.scaled_settings(percent);
                 // The command sets every setting that `scale-timings` scales, even one that has the
                 // right value at the moment. Otherwise an earlier command that is still on its way
                 // could change that setting afterwards. To list all these settings, they are

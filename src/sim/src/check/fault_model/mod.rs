@@ -35,6 +35,7 @@ mod disturbance;
 mod generation_wait;
 mod scale;
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metadata::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
 use leasehold_metastorage::store::{Bytes, Metastorage, Range, StoreError};
-use leasehold_scenario::{Action, Operation, Process};
+use leasehold_scenario::{Action, Operation, Process, Scenario};
 
 use crate::check::allowances::{Allowance, Allowances};
 use crate::check::budgets::Budgets;
@@ -69,6 +70,9 @@ use crate::cluster::network::FaultKind;
 /// earlier ones can still explain outages or takeovers.
 #[derive(Debug, Default)]
 pub(crate) struct FaultModel {
+    /// The first scenario of the run, with only one operation of each action. The budgets depend
+    /// on no more than that, and they are computed again after each operation.
+    scenario: Scenario,
     /// The faults that were in effect at the last call of `update_faults`.
     pub faults: Faults,
     /// The budgets for the present timings and delays.
@@ -109,13 +113,18 @@ pub(crate) struct FaultModel {
 
 impl FaultModel {
     pub(crate) fn new(cluster: &Cluster) -> Self {
-        let scenario = cluster.first_scenario();
-        let budgets = Budgets::of(scenario);
+        let mut scenario = cluster.first_scenario().clone();
+        let mut actions = BTreeSet::new();
+        scenario
+            .operations
+            .retain(|operation| actions.insert(operation.action));
+        let budgets = Budgets::of(&scenario);
         Self {
             faults: Faults::of(cluster, &scenario.timings),
             timings: scenario.timings,
             budgets,
             allowances: Allowances::at_start(cluster.now(), cluster.nodes().len(), &budgets),
+            scenario,
             ..Self::default()
         }
     }
@@ -732,7 +741,7 @@ impl FaultModel {
     /// the present and recent faults.
     fn update_budgets(&mut self, cluster: &Cluster) {
         let now = cluster.now();
-        let first = cluster.first_scenario();
+        let first = &self.scenario;
         if let Some(quiet_since) = self.quiet_since()
             && let Some(scale) = &mut self.scale
         {
