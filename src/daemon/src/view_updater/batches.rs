@@ -1,7 +1,6 @@
 //! Shows each stored batch: the leases that it has changed, its size, and the timing of its write.
 //! The work for a batch is proportional to its changed leases, not to all leases.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,38 +99,46 @@ impl BatchReporter {
         }
     }
 
-    /// Updates the number of accepted leases of each holder from the changes of a batch, and counts
-    /// the expired leases and the results of offers in the metrics.
+    /// Counts the accepted leases of each holder, and adds the expired leases and the results of
+    /// offers to the metrics.
     fn count_changes(&mut self, cluster: &dyn StateMachine, update: &LeaseUpdate) {
+        if update.changes.is_empty() {
+            return;
+        }
+        self.accepted.clear();
+        for (holder, _, count) in update.batch.accepted_counts() {
+            *self.accepted.entry(holder).or_default() += count as u64;
+        }
         let metrics = self.view.metrics();
-        let mut negotiations = BTreeMap::<_, u64>::new();
+        let (mut accepted, mut redirected, mut cancelled) = (0, 0, 0);
         for LeaseChange { old, new } in update.changes.iter() {
-            let is_same = |new: &&Lease| old.as_ref().is_some_and(|old| old.start == new.start);
-            let continued = new.as_ref().filter(is_same);
-            if let Some(lease) = old.as_ref().filter(|lease| lease.accepted) {
-                *self.accepted.entry(lease.holder_id).or_default() -= 1;
-                if continued.is_none() && !cluster.is_planned_end(lease) {
+            let Some(old) = old else { continue };
+            let continued = new.as_ref().filter(|new| new.start == old.start);
+            if old.accepted {
+                if continued.is_none() && !cluster.is_planned_end(old) {
                     metrics.expired.inc();
                 }
-            } else if let Some(lease) = old {
-                let result = match continued {
-                    Some(new) if new.accepted => Some("accepted"),
-                    Some(_) => None,
-                    None if self.redirected.contains(&lease.group) => Some("redirected"),
-                    None => Some("cancelled"),
-                };
-                if let Some(result) = result {
-                    self.redirected.remove(&lease.group);
-                    *negotiations.entry(result).or_default() += 1;
-                }
+                continue;
             }
-            if let Some(lease) = new.as_ref().filter(|lease| lease.accepted) {
-                *self.accepted.entry(lease.holder_id).or_default() += 1;
+            match continued {
+                Some(new) if new.accepted => accepted += 1,
+                Some(_) => continue,
+                None if self.redirected.contains(&old.group) => redirected += 1,
+                None => cancelled += 1,
             }
+            self.redirected.remove(&old.group);
         }
-        for (result, count) in negotiations {
-            let counter = metrics.negotiations.get_or_create(&[("result", result)]);
-            counter.inc_by(count);
+        for (result, count) in [
+            ("accepted", accepted),
+            ("redirected", redirected),
+            ("cancelled", cancelled),
+        ] {
+            if count > 0 {
+                metrics
+                    .negotiations
+                    .get_or_create(&[("result", result)])
+                    .inc_by(count);
+            }
         }
     }
 

@@ -370,9 +370,8 @@ impl Handovers {
         };
         let nodes = roster.topology.nodes().filter(is_preferred).count();
         let mut shares = Shares {
-            counts: BTreeMap::new(),
-            table: None,
             even: roster.assignments.len().div_ceil(nodes.max(1)),
+            ..Shares::default()
         };
         for (node, count) in batch.lease_counts() {
             *shares.counts.entry(node.id).or_default() += count;

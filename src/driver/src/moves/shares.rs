@@ -395,7 +395,9 @@ struct Wave<'a> {
 }
 
 impl<'a> Wave<'a> {
-    fn new(input: WaveInput<'a>, shares: Shares) -> Self {
+    fn new(input: WaveInput<'a>, mut shares: Shares) -> Self {
+        // The average in `even_totals` depends on the order of the nodes.
+        shares.counts.sort_unstable_keys();
         Self {
             input,
             totals: PlannedShares::new(shares),

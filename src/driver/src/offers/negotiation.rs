@@ -9,8 +9,7 @@
 //! The same choice, `choose_holder`, picks the successor for a handover. It prefers healthy nodes,
 //! and then those with a small **share**, which is the number of leases that a node holds.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
@@ -18,6 +17,7 @@ use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::topology::Assignment;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
+use rustc_hash::FxBuildHasher;
 
 use crate::roster::{Roster, eligible_holders};
 
@@ -94,7 +94,7 @@ impl Negotiation {
 /// handed over counts for its successor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shares {
-    pub counts: BTreeMap<NodeId, usize>,
+    pub counts: IndexMap<NodeId, usize, FxBuildHasher>,
     /// The number of leases that each healthy node would have if all had equally many, rounded up.
     /// It stays 0 in a `Shares` that counts only one table.
     pub even: usize,

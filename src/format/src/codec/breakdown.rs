@@ -146,11 +146,13 @@ impl BatchProfile {
 /// Number of partitions without a lease, up to the highest partition with one in their table or
 /// zone.
 pub fn count_gaps(batch: &LeaseBatch) -> usize {
-    let rows = batch.rows().contiguous();
-    let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
-    let gaps = objects.map(|object| {
-        let partitions = object.last().map_or(0, |row| row.group().partition() + 1);
-        partitions as usize - object.len()
+    let mut previous = None;
+    let gaps = batch.rows().iter().map(|row| {
+        let group = row.group();
+        let before = previous
+            .replace(group)
+            .filter(|before| before.same_object(group));
+        (group.partition() - before.map_or(0, |before| before.partition() + 1)) as usize
     });
     gaps.sum()
 }

@@ -118,7 +118,7 @@ impl Topology {
 }
 
 /// A replica of a group.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct AssignedReplica {
     /// Name of its node.
     pub name: NodeName,

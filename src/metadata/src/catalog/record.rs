@@ -6,16 +6,18 @@
 //! [`ClusterRecord::merge`].
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL, WallTime, as_millis};
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_injected_bugs::inject;
+use rustc_hash::FxBuildHasher;
 use semver::Version;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -342,24 +344,26 @@ impl ClusterRecord {
 type Packed = Vec<([Arc<[AssignedReplica]>; 2], Vec<u64>)>;
 
 fn pack<S: Serializer>(pinned: &Assignments, to: S) -> Result<S::Ok, S::Error> {
-    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    let mut sets = IndexMap::<_, Vec<_>, FxBuildHasher>::default();
     for (group, assignment) in pinned.iter() {
         sets.entry([&assignment.stable, &assignment.pending])
             .or_default()
             .push(group.packed());
     }
+    sets.sort_unstable_keys();
     to.collect_seq(sets)
 }
 
 fn unpack<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Assignments>, D::Error> {
-    let mut pinned = BTreeMap::new();
+    let mut pinned = Vec::new();
     for ([stable, pending], groups) in Packed::deserialize(from)? {
         let assignment = Assignment { stable, pending };
         for group in groups {
             let group = GroupId::from_packed(group)
                 .ok_or_else(|| serde::de::Error::custom("invalid group id"))?;
-            pinned.insert(group, assignment.clone());
+            pinned.push((group, assignment.clone()));
         }
     }
+    pinned.sort_by_key(|(group, _)| *group);
     Ok(Arc::new(pinned.into_iter().collect()))
 }
