@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
-use crate::support::command::{command, json_of, wait_for_outcome};
+use crate::support::command::{command, json_of, stdout_of, wait_for_outcome};
 use crate::support::owner::as_owner;
 use crate::support::processes::{Instance, Node, are_leases_held};
 use crate::support::reports::assert_load_is_judged;
@@ -279,6 +279,19 @@ fn comparison_has_each_encoding_of_leases_and_requests() {
         assert!(
             3 * lz4 < version_0 && lz4.max(zstd) <= none && local == none,
             "{results}"
+        );
+    }
+}
+
+#[test]
+fn short_comparison_has_leases_and_requests() {
+    let report = stdout_of(".", 0, "compare --exchange --tables 40 --rounds 5");
+    let (leases, requests) = report.split_once("100,000 requests:").unwrap();
+    assert!(leases.starts_with("1,000 leases:"), "{report}");
+    for table in [leases, requests] {
+        assert!(
+            table.contains("\nv0 ") && table.contains("\nv2 "),
+            "{report}"
         );
     }
 }

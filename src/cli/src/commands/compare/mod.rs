@@ -56,9 +56,6 @@ impl Compare {
         if self.sketches {
             return self.compare_sketches();
         }
-        if self.exchange && !self.all && !self.json {
-            return self.compare_requests();
-        }
         let baseline = self.baseline.as_deref().map(read_baseline).transpose()?;
         let differences =
             baseline.map(|baseline| Differences::new(baseline, self.fail_above, self.all));
@@ -267,25 +264,14 @@ impl Compare {
         print(&format!("{}\n{table}{gaps}", subject.title()))
     }
 
-    /// Prints the short report of `--exchange`, which covers only client requests. Version 0 is the
-    /// baseline, and other encodings are shown only if their compression saves bytes.
-    fn compare_requests(&self) -> Result<(), CommandError> {
-        let mut requests = with_progress(|on_progress| compare_requests(self.rounds, on_progress))?;
-        requests.entries.retain(|entry| {
-            entry.encoding.version == 0 || (entry.measured.bytes as u64) < entry.raw_bytes
-        });
-        print(&text::of_requests(&requests, self.rounds))?;
-        print_warnings(&[requests.rounds], true)
-    }
-
-    /// Prints the comparison of the leases and of the requests, in all encodings of the exchange.
+    /// Prints the comparison of the leases and of the requests.
     fn compare_exchange(&self, batch: &LeaseBatch) -> Result<(), CommandError> {
         let requests = with_progress(|on_progress| compare_requests(self.rounds, on_progress))?;
         let leases = with_progress(|on_progress| compare_leases(batch, self.rounds, on_progress))?;
         if self.json {
             json::print_times(json::Exchange::new(batch.len(), &leases, &requests), None)?;
         } else {
-            let report = text::of_exchange(batch.len(), &leases, &requests, self.rounds);
+            let report = text::of_exchange(batch.len(), &leases, &requests, self.rounds, self.all);
             print(&report)?;
         }
         print_warnings(&[leases.rounds, requests.rounds], !self.json)

@@ -59,7 +59,7 @@ pub(crate) struct Compare {
     /// With --all, the number of new leases in each delta [default: 0.1 % of the leases]
     #[arg(long, hide_short_help = true, value_name = "N")]
     pub(super) changed: Option<usize>,
-    /// Measure the protocol between drivers and nodes
+    /// Measure the packets with leases and requests that nodes receive
     #[arg(long, conflicts_with = "sketches")]
     pub(super) exchange: bool,
     /// Measure the two encodings of key statistics
@@ -91,7 +91,7 @@ pub(crate) struct Compare {
     #[arg(long, hide_short_help = true, requires = "html")]
     pub(super) force: bool,
     /// Also accept a listing that lacks rows, or a batch of Ignite that lacks its distribution
-    /// zones or leaves a holder open. The leases can then be wrong
+    /// zones or has ambiguous holders. The leases can then be wrong
     #[arg(long, hide_short_help = true, requires = "file")]
     pub(super) lenient: bool,
 }
@@ -184,13 +184,7 @@ impl Compare {
         unused: &mut Unused<'_>,
     ) -> Result<(), CommandError> {
         self.choose_report(unused);
-        let why_no_batch = if self.sketches {
-            Some("with --sketches")
-        } else if self.exchange && !self.all && !self.json {
-            Some("on --exchange without --all")
-        } else {
-            None
-        };
+        let why_no_batch = self.sketches.then_some("with --sketches");
         let has_zones = self
             .subject
             .remove_unused(given, why_no_batch, self.lenient, unused)?;

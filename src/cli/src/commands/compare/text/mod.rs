@@ -79,33 +79,36 @@ pub(super) fn of_sweep(results: &Results, rounds: Option<u32>) -> String {
     text
 }
 
-/// The table of `--exchange` for the requests of clients.
-pub(super) fn of_requests(requests: &ExchangeTimes, rounds: Option<u32>) -> String {
-    exchange_table(&counted(REQUESTS as u64, "request"), requests, rounds)
-}
-
-/// The report of `--exchange --all`, for a batch with `lease_count` leases.
+/// The report of `--exchange`, for a batch with `lease_count` leases. With `all`, it includes the
+/// packets for the same host, and says how the traffic is made.
 pub(super) fn of_exchange(
     lease_count: usize,
     leases: &ExchangeTimes,
     requests: &ExchangeTimes,
     rounds: Option<u32>,
+    all: bool,
 ) -> String {
-    format!(
-        "{}\n{}\n\
-         The leases are sent as after a new connection, when a node gets all its leases.\n\
-         The requests are sent to {NODES} nodes, as `replay` sends them. They cover {TABLES} tables\n\
-         and {} keys, in a Zipf distribution with the exponent {ZIPF_EXPONENT}.\n\
-         Version 1 is not shown, because it encodes these rows as version 2 does.\n\
-         The compression \"fast\" uses lz4, and \"high\" uses zstd, except on the same host.\n",
-        exchange_table(&counted(lease_count as u64, "lease"), leases, rounds),
-        of_requests(requests, rounds),
-        count(KEYS as u64),
-    )
+    let mut text = format!(
+        "{}\n{}",
+        exchange_table(&counted(lease_count as u64, "lease"), leases, rounds, all),
+        exchange_table(&counted(REQUESTS as u64, "request"), requests, rounds, all),
+    );
+    text += "\nThe leases are sent as after a new connection, when a node gets all its leases.\n";
+    if all {
+        text += &format!(
+            "The requests are sent to {NODES} nodes, as `replay` sends them. They cover {TABLES} tables\n\
+             and {} keys, in a Zipf distribution with the exponent {ZIPF_EXPONENT}.\n\
+             Version 1 is not shown, because it encodes these rows as version 2 does.\n\
+             The compression \"fast\" uses lz4, and \"high\" uses zstd, except on the same host.\n",
+            count(KEYS as u64),
+        );
+    }
+    text
 }
 
-fn exchange_table(title: &str, times: &ExchangeTimes, rounds: Option<u32>) -> String {
+fn exchange_table(title: &str, times: &ExchangeTimes, rounds: Option<u32>, all: bool) -> String {
     let entries = times.entries.iter();
+    let entries = entries.filter(|entry| all || entry.encoding.locality == Locality::Remote);
     let measured: Vec<_> = entries
         .map(|entry| (encoding_name(entry.encoding), entry.measured))
         .collect();
