@@ -87,12 +87,9 @@ fn imported_listing_is_simulated_with_our_own_driver() {
     let settings = &json_of(path, 0, &format!("plan --data mine {SLOW_STORE} --json"))["settings"];
     assert_eq!(settings["values"]["model"], "leasehold");
     assert_eq!(settings["values"]["nodes"], 4);
-    assert!(
-        settings["assumed"]
-            .as_array()
-            .unwrap()
-            .contains(&json!("lease-interval"))
-    );
+    let assumed = settings["assumed"].as_array().unwrap();
+    assert!(assumed.contains(&json!("lease-interval")) && assumed.contains(&json!("replicas")));
+    assert!(!assumed.contains(&json!("nodes")));
 
     let holders = || {
         let lines = stdout_of(path, 0, "decode --data mine");

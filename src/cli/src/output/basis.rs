@@ -65,9 +65,19 @@ pub(crate) struct SettingsJson {
 }
 
 impl Basis {
+    /// Whether a setting is neither given nor known from the stored cluster. The import of a
+    /// listing stores a number of replicas, but has only assumed it.
+    fn is_assumed(&self, name: &str) -> bool {
+        let state = self.scenario.initial_state.as_ref();
+        let is_guess = name == "replicas"
+            && !self.settings.is_given(name)
+            && state.is_some_and(|state| state.catalog.record().has_assumed_replicas);
+        is_guess || self.settings.is_assumed(name)
+    }
+
     /// Whether any of the settings with these names is assumed.
     pub(crate) fn assumes_any(&self, names: &[&str]) -> bool {
-        names.iter().any(|name| self.settings.is_assumed(name))
+        names.iter().any(|name| self.is_assumed(name))
     }
 
     /// The last section of a report: the values of the settings in `names`, with `*` on the assumed
@@ -89,7 +99,7 @@ impl Basis {
                 _ if key.name == "replicas" && !self.different_replicas().is_empty() => {
                     "mixed".to_owned()
                 }
-                text if self.settings.is_assumed(key.name) => text + "*",
+                text if self.is_assumed(key.name) => text + "*",
                 text => text,
             };
             (key.name, value)
@@ -166,7 +176,7 @@ impl Basis {
             let is_mixed = key.name == "replicas" && !json.by_replicas.is_empty();
             let value = key.value(&self.scenario).filter(|_| !is_drawn && !is_mixed);
             json.values.insert(key.name, value);
-            if self.settings.is_assumed(key.name) && !is_drawn {
+            if self.is_assumed(key.name) && !is_drawn {
                 json.assumed.push(key.name);
             }
         }
