@@ -55,13 +55,13 @@ groups:
         expr: increase(leasehold_leases_expired_total[10m]) > on (job, instance) (0.1 * leasehold_partitions)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} leases expired in the last ten minutes"
+          summary: 'About {{ $value | printf "%.0f" }} leases expired in the last ten minutes'
           description: This is expected if a node has restarted, because the node loses its leases. Otherwise the renewals came too late.
       - alert: LeaseholdWritesUncertain
         expr: sum by (job, instance) (increase(leasehold_batch_writes_total{result=~"conflict|unknown"}[10m])) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} batch writes had a conflict or an unknown outcome in the last ten minutes"
+          summary: 'About {{ $value | printf "%.0f" }} batch writes had a conflict or an unknown outcome in the last ten minutes'
       - alert: LeaseholdBatchNearsRequestLimit
         expr: leasehold_largest_record_bytes / leasehold_store_request_limit_bytes > 0.8
         labels: {severity: warning}
