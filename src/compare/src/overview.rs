@@ -11,7 +11,7 @@ use crate::subject::{AgedSizes, Subject};
 use crate::table::{TableRow, format_table};
 
 /// The note that a report shows if `compact` had to use `compact-v2` for the batch.
-pub const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
+pub const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a fix that no release of Ignite has yet. The batch has \
      more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
 
 const ZONES_NOTE: &str = "naive can't store distribution zones, so its size counts them as tables.";

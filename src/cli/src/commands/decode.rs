@@ -30,7 +30,7 @@ pub(crate) struct Decode {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     format: Option<Format>,
-    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// Also accept a batch of Ignite that lacks its distribution zones or has ambiguous holders.
     /// The leases can then be wrong
     #[arg(long, conflicts_with = "strict")]
     lenient: bool,

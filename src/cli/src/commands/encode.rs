@@ -47,7 +47,7 @@ pub(crate) struct Encode {
     #[arg(long)]
     record: bool,
     /// Also accept a listing that lacks rows, or a batch of Ignite that lacks its distribution
-    /// zones or leaves a holder open. The leases can then be wrong
+    /// zones or has ambiguous holders. The leases can then be wrong
     #[arg(long)]
     lenient: bool,
 }

@@ -167,7 +167,7 @@ impl Scanner<'_> {
                 Fit::Text
             } else {
                 Fit::Misfit(format!(
-                    "expected {width} fields, found {found} in `{}`: mend the line, or remove it",
+                    "expected {width} fields, found {found} in `{}`: correct the line, or remove it",
                     shorten(text)
                 ))
             },

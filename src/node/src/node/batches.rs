@@ -52,7 +52,7 @@ impl Node {
                 }
             }
             // This driver's clock is so far behind that the node can't take its batches. Only a
-            // restart with a new id and without leases can mend that. The node fails, and so
+            // restart with a new id and without leases can repair that. The node fails, and so
             // restarts, if it serves nothing anyway, or if this batch is newer than its own. A
             // newer batch shows that the sender is the active driver, which would otherwise keep
             // renewing leases that the node can't use. See the test

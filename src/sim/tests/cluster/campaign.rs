@@ -238,7 +238,7 @@ fn read_sources(folder: &Path, text: &mut String) {
 /// Each scenario in `tests/data/found` once exposed a bug, but can silently stop doing so when a
 /// change to the code shifts the random delays. So if the bug was in the protocol, a test or an
 /// injected bug must cover it too. The first line of the scenario file names that test or injected
-/// bug, as in `# Fault of the protocol: NAME`. This test checks that the name exists.
+/// bug, as in `# Bug in the protocol: NAME`. This test checks that the name exists.
 #[test]
 fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -255,12 +255,12 @@ fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
         let path = file.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
         let line = text.lines().next().unwrap();
-        let fault = line.strip_prefix("# Fault of the ").unwrap_or_default();
-        let is_valid = match fault.split_once(": ") {
+        let place = line.strip_prefix("# Bug in the ").unwrap_or_default();
+        let is_valid = match place.split_once(": ") {
             Some(("protocol" | "checker" | "outage log", name)) => {
                 tests.contains(name) || bugs.contains(&format!("\n    {name} \""))
             }
-            _ => matches!(fault, "checker" | "outage log"),
+            _ => matches!(place, "checker" | "outage log"),
         };
         if !is_valid {
             invalid.push(format!("{}: {line}", path.display()));

@@ -33,7 +33,7 @@ use crate::output::{CommandError, file};
 /// code 1. With --keep-going, it runs all seeds first, and then does this for each violation.
 ///
 /// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in
-/// the scenario, or if the runs leave something open: a fault that you asked for never happened, no
+/// the scenario, or if the check is incomplete: a fault that you asked for never happened, no
 /// seed could check availability, or partitions were still not served at the end.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("view").args(["trace", "html"]).multiple(true)))]

@@ -27,7 +27,7 @@ pub(crate) struct Inspect {
     /// Format of the batch [default: detected]
     #[arg(long, value_parser = name_parser(Format::NAMED, Format::name))]
     pub format: Option<Format>,
-    /// Also accept a batch of Ignite that lacks its distribution zones or leaves a holder open.
+    /// Also accept a batch of Ignite that lacks its distribution zones or has ambiguous holders.
     /// The leases can then be wrong
     #[arg(long)]
     pub lenient: bool,

@@ -155,7 +155,7 @@ pub struct Leases {
     #[schemars(with = "Option<String>")]
     pub next: Option<Cursor<GroupId>>,
     /// Why the leases of this revision can be wrong. Present only for a batch that was imported
-    /// from Ignite although its bytes leave a holder open, or are cut off.
+    /// from Ignite although it has ambiguous holders, or is cut off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
 }
@@ -178,7 +178,7 @@ pub struct LeaseDetails {
     /// The lease.
     pub lease: Lease,
     /// Why the leases of this revision can be wrong. Present only for a batch that was imported
-    /// from Ignite although its bytes leave a holder open, or are cut off.
+    /// from Ignite although it has ambiguous holders, or is cut off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
 }

@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// the heartbeats of hours.
 pub(super) const MAX_COUNTED_PAUSE: Duration = Duration::from_secs(5);
 
-/// The second of the clock in which the most bytes were stored. Of several, it is the first.
+/// The second in which the most bytes were stored. If several are equal, it is the first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct BusiestSecond {
