@@ -12,7 +12,10 @@ pub enum Setup {
     Keys,
     /// `restarts.toml`, a scenario of six hours with `{n}` restarts of nodes.
     Scenario,
-    /// The directory `data` after a simulation, and its `backup`, `batch` and `leases.json`.
+    /// Three listings of `{n}` leases, `0.csv` to `2.csv`.
+    Listings,
+    /// The directory `data` after a simulation, and its `backup`, `batch`, `leases.json` and
+    /// `sizes.json`.
     Stored,
     /// `run`, which continues the simulation in `data` in real time.
     Simulation,
@@ -101,10 +104,20 @@ pub const DIMENSIONS: &[Dimension] = &[
                 &[
                     "run --leases {n} --for 20s --speed max --data out",
                     "compare --leases {n} --rounds 5",
-                    "compare --exchange --all --leases {n} --rounds 5",
+                    "compare --leases {n} --all --rounds 5",
+                    "compare --leases {n} --age 30d --html out --rounds 5",
+                    "compare --exchange --leases {n} --rounds 5",
                     "check steady --tables {tables} --for 1m",
                     "store-bench --store sled --leases {n} --time 1ms",
                     "init --tables {tables} --data out",
+                ],
+            ),
+            (
+                Setup::Listings,
+                &[
+                    "compare 0.csv --rounds 5",
+                    "import 0.csv --data out",
+                    "import 0.csv 1.csv 2.csv --every 1m --data out",
                 ],
             ),
             (
@@ -246,6 +259,10 @@ pub const DIMENSIONS: &[Dimension] = &[
                 &[
                     "sizes --data data",
                     "sizes --data data --last 10",
+                    "sizes --data data --largest 5",
+                    "sizes --data data --by 1m --csv",
+                    "sizes --data data --html out",
+                    "sizes --data data --baseline sizes.json",
                     "leases --data data",
                     "leases --data data --at 30m",
                     "inspect --data data",

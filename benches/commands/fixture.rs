@@ -50,6 +50,7 @@ impl Fixture {
             Setup::Nothing => {}
             Setup::Keys => self.write_lines("keys.txt", |row| format!("user{row}\n")),
             Setup::Scenario => self.write_scenario(),
+            Setup::Listings => self.write_listings(),
             Setup::Stored => self.store(),
             Setup::Simulation => {
                 self.store();
@@ -145,6 +146,21 @@ impl Fixture {
         fs::write(self.program.file(name), text).unwrap();
     }
 
+    /// From one listing to the next, a hundredth of the leases moves.
+    fn write_listings(&self) {
+        for number in 0..3 {
+            self.write_lines(&format!("{number}.csv"), |row| {
+                let header = if row == 0 {
+                    "table,partition,holder\n"
+                } else {
+                    ""
+                };
+                let holder = (row + u32::from(row % 100 < number)) % 10;
+                format!("{header}table{},{},node{holder}\n", row / 25, row % 25)
+            });
+        }
+    }
+
     fn write_scenario(&self) {
         let mut text = format!("duration = '{SCENARIO_SECONDS}s'\n[cluster]\ntables = 4\n");
         for restart in 1..=self.size {
@@ -170,6 +186,7 @@ impl Fixture {
         self.program.run("backup --data data backup");
         self.program.save("inspect --data data --raw", "batch");
         self.program.save("decode --data data", "leases.json");
+        self.program.save("sizes --data data --json", "sizes.json");
     }
 
     fn start_clients(&mut self) {

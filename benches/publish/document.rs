@@ -52,12 +52,12 @@ fn block(name: &str, outputs: &Outputs) -> String {
         "commands" => table(name).with_rows("case", &COMMANDS).to_string(),
         "etcd" => etcd_designs(outputs).to_string(),
         "month" => month(&outputs[name].lines),
-        "ignite" | "disk" | "handover" | "runs" | "scale" | "import" | "listing" => {
+        "ignite" | "disk" | "handover" | "history" | "runs" | "scale" | "import" | "listing" => {
             table(name).to_string()
         }
         "headline" => excerpt(&outputs[name], "The workload", "The times are"),
         "renewals" => excerpt(&outputs[name], "layout delta", "The times are"),
-        "exchange" => excerpt(&outputs[name], "25,000 leases", "The leases are sent"),
+        "exchange" => excerpt(&outputs[name], "34,000 leases", "The leases are sent"),
         "sketches" => transcript("console", &outputs[name].command, &outputs[name].lines),
         // The tests of the documents run the commands in `console` blocks, and these take too long.
         "replay" | "longest-step" => {

@@ -25,21 +25,21 @@ pub enum Measurement {
 pub const PICTURE: &str = "picture";
 
 /// All measurements, each with its name.
-pub const ALL: [(&str, Measurement); 19] = [
+pub const ALL: [(&str, Measurement); 20] = [
     ("headline", Measurement::Program("compare --workload month")),
     ("formats", Measurement::Bench("formats")),
     ("sweep", Measurement::Bench("sweep")),
     ("ignite", Measurement::Bench("ignite")),
     (
         "renewals",
-        Measurement::Program("compare --workload steady --all --changed 25"),
+        Measurement::Program("compare --workload month --all"),
     ),
     ("disk", Measurement::Bench("store_size")),
     ("etcd", Measurement::Bench("store_designs")),
     ("handover", Measurement::Bench("handover")),
     (
         "exchange",
-        Measurement::Program("compare --exchange --all --workload run"),
+        Measurement::Program("compare --exchange --workload month"),
     ),
     (
         "replay",
@@ -49,6 +49,7 @@ pub const ALL: [(&str, Measurement); 19] = [
     ("runs", Measurement::Bench("runs")),
     ("commands", Measurement::Bench("commands")),
     ("month", Measurement::Script("benches/month.sh")),
+    ("history", Measurement::Bench("history")),
     ("scale", Measurement::Bench("scale")),
     (
         "longest-step",
