@@ -439,9 +439,14 @@ impl FaultModel {
         let scenario = cluster.first_scenario();
         self.has_faults |= operation.action.is_fault();
         match operation.action {
-            Action::RestoreStore | Action::RecreateCluster => {
+            Action::RestoreStore => {
+                if let Some(scale) = &mut self.scale {
+                    scale.on_restore(now, now - operation.age());
+                    self.update_budgets(cluster);
+                }
                 self.allow(now, None, FaultEvent::WritesLost);
             }
+            Action::RecreateCluster => self.allow(now, None, FaultEvent::WritesLost),
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             // Another writer has stored a batch, so the driver's next write gets a conflict and has
             // to be repeated. See the test `driver_adopts_the_batch_of_another_writer`.

@@ -18,6 +18,10 @@ pub(super) struct Scale {
     /// The highest recent value of `percent`. The budgets follow this value, because leases and
     /// time-outs that began under the longer timings can still be running.
     highest: u32,
+    /// The highest value of `percent` so far.
+    highest_ever: u32,
+    /// When longer timings were last forgotten. A backup from before then can still have them.
+    forgotten_at: Option<ClusterTime>,
 }
 
 impl Scale {
@@ -26,6 +30,8 @@ impl Scale {
             percent,
             changed_at: now,
             highest: percent,
+            highest_ever: percent,
+            forgotten_at: None,
         }
     }
 
@@ -45,6 +51,17 @@ impl Scale {
         self.percent = percent;
         self.changed_at = now;
         self.highest = self.highest.max(percent);
+        self.highest_ever = self.highest_ever.max(percent);
+    }
+
+    /// Handles the restore of a backup that was taken at `backup_time`. If it is from a time with
+    /// longer timings, a driver finds their waits in the store, and must keep to them. See the
+    /// scenario `restore-brings-back-longer-waits`.
+    pub(super) fn on_restore(&mut self, now: ClusterTime, backup_time: ClusterTime) {
+        if self.forgotten_at.is_some_and(|at| backup_time <= at) {
+            self.changed_at = now;
+            self.highest = self.highest_ever;
+        }
     }
 
     /// Forgets earlier, longer timings once the cluster has run for the duration `recovery` without
@@ -57,8 +74,9 @@ impl Scale {
         quiet_since: ClusterTime,
         recovery: Duration,
     ) {
-        if now - quiet_since.max(self.changed_at) > recovery {
+        if self.is_shrinking() && now - quiet_since.max(self.changed_at) > recovery {
             self.highest = self.percent;
+            self.forgotten_at = Some(now);
         }
     }
 }
@@ -97,5 +115,9 @@ mod tests {
         assert!(scale.is_shrinking());
         scale.forget_expired_timings(at_us(26), at_us(20), us(5));
         assert_eq!(scale.longer_percent(), None);
+        scale.on_restore(at_us(40), at_us(27));
+        assert_eq!(scale.longer_percent(), None);
+        scale.on_restore(at_us(40), at_us(26));
+        assert_eq!(scale.longer_percent(), Some(400));
     }
 }
